@@ -159,7 +159,7 @@ impl ClusterBuilder {
         if let Some(warning) = security.warning() {
             tracing::warn!("{warning}");
         }
-        // Each role needs its own metrics port.
+        // The roles share all metrics keys but the port, of which each needs its own.
         self.shared_settings = security::explicit_settings(&first_broker, |key| {
             key.starts_with("metrics") && key != "metricsPromExporterPort"
         });
@@ -220,6 +220,7 @@ struct Addresses {
     metrics: Vec<String>,
 }
 
+/// The body of the cluster's thread. A failure to start goes to `started_tx`, and the result is that of the stop.
 fn run(
     builder: &ClusterBuilder,
     folder: &Path,
@@ -258,7 +259,7 @@ fn run(
 pub struct Cluster {
     addresses: Addresses,
     folder: DataFolder,
-    /// The cluster stops when this is dropped.
+    /// The cluster stops when this sender is dropped.
     commands: Option<mpsc::UnboundedSender<RoleCommand>>,
     thread: Option<JoinHandle<Result<(), String>>>,
 }

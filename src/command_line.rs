@@ -171,6 +171,7 @@ pub fn run() -> ExitCode {
             return ExitCode::from(u8::from(error.use_stderr()));
         }
     };
+    // `Ok(false)` is a failure that needs no error message.
     let outcome = match options.action {
         Some(Action::Admin { words }) => {
             let program = std::iter::once("mqadmin".to_owned());
@@ -195,10 +196,10 @@ pub fn run() -> ExitCode {
 }
 
 /// Acts as another program, such as `mqbroker`, if this executable was invoked under that name. Releases ship only
-/// `minimq` and links to it, which take a third of the space of six separate programs.
+/// `minimq` and links to it, because one executable takes a third of the space of six separate programs.
 fn run_by_program_name() -> Option<ExitCode> {
-    let called = PathBuf::from(std::env::args_os().next()?);
-    Some(match called.file_name()?.to_str()? {
+    let program = PathBuf::from(std::env::args_os().next()?);
+    Some(match program.file_name()?.to_str()? {
         "mqadmin" => minimq_mqadmin::run(std::env::args()),
         "mqbroker" => broker(std::env::args_os()),
         #[cfg(feature = "filters")]

@@ -11,8 +11,8 @@ const MARKER_FILE: &str = "minimq-data";
 /// A new file system already has this folder, so it does not count as an unrelated file.
 const LOST_AND_FOUND: &str = "lost+found";
 pub(crate) const ARCHIVE_FOLDER: &str = "archive";
-/// The brokers' `mappedFileSizeCommitLog`. A master and its slaves need the same value. The folder of a plain `minimq`
-/// can become a node's, so both programs use this value.
+/// The brokers' `mappedFileSizeCommitLog`. A master and its slaves need the same value. `minimq` and `minimq node` both
+/// use this one, because a node can take over the data folder of a `minimq`.
 pub(crate) const LOG_FILE_SIZE: u64 = 64 << 20;
 
 /// Which folder a cluster uses.
@@ -92,8 +92,8 @@ impl DataFolder {
         self.is_new
     }
 
-    /// Claims a folder for `minimq node`, and returns its absolute path. It may already contain a restored store in the
-    /// subfolder `broker_name`. Free space is not checked, so that consumers can still read from a full disk.
+    /// Claims a folder for `minimq node`, and returns its absolute path. The folder may already contain a restored
+    /// store in the subfolder `broker_name`. Free space is not checked, so that consumers can read from a full disk.
     pub(crate) fn claim_for_node(path: &Path, broker_name: &str) -> Result<PathBuf, DataError> {
         let path = std::path::absolute(path).map_err(|source| io_error(path, source))?;
         create_private_folder(&path).map_err(|source| io_error(&path, source))?;

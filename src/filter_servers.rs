@@ -17,7 +17,7 @@ mod role {
 
     pub(crate) use minimq_filtersrv::Running;
 
-    /// Port 0 selects a free port. `settings` override the configuration.
+    /// Port 0 selects a free port. `settings` are configuration keys and values, which override the other arguments.
     pub(crate) fn start<'s>(
         (listen, metrics_port): (SocketAddr, u16),
         broker: SocketAddr,

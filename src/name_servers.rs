@@ -81,6 +81,7 @@ pub(crate) fn start(
         }
     }
     let start = |index| {
+        // Only the first name server gets the metrics port from `ports`. The others take any free port.
         let metrics_port = if index == 0 { ports.metrics(None) } else { 0 };
         start_one(index, &addresses, metrics_port, folder, setup)
     };

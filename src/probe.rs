@@ -14,7 +14,8 @@ const MAX_ANSWER_BYTES: u64 = 64 * 1024;
 /// Prints each server's answer, and returns whether all are ready. Ports where nothing listens are skipped, so one
 /// command fits every kind of server.
 pub(crate) fn all_ready(ports: &[u16]) -> Result<bool, String> {
-    let mut ready = None;
+    // `None` until a server has answered.
+    let mut are_all_ready = None;
     for &port in ports {
         let answer = match query_readiness(port) {
             Ok(answer) => answer,
@@ -25,9 +26,10 @@ pub(crate) fn all_ready(ports: &[u16]) -> Result<bool, String> {
             return Err(format!("port {port} does not answer in HTTP"));
         };
         println!("{port}: {}", body.trim());
-        *ready.get_or_insert(true) &= head.split(' ').nth(1) == Some("200");
+        let status_code = head.split(' ').nth(1);
+        *are_all_ready.get_or_insert(true) &= status_code == Some("200");
     }
-    ready.ok_or_else(|| {
+    are_all_ready.ok_or_else(|| {
         format!("no server at the ports {ports:?}; servers need metricsExporterType=PROM")
     })
 }

@@ -49,7 +49,7 @@ mod role {
         format!("the proxy does not start: {error}")
     }
 
-    /// Loads the proxy's configuration. The JSON file overrides the broker's file, but not command-line options and
+    /// Loads the proxy's configuration. The JSON file overrides the broker's file, but not command-line options or
     /// environment variables. The JSON file does not affect the broker itself.
     fn load_with_file(
         broker: &Config<BrokerConfig>,
@@ -61,7 +61,9 @@ mod role {
         // `authenticationEnabled` on, because only brokers authenticate clients. So drop the broker settings for which
         // the file repeats the broker's value.
         broker_config.show(&mut |key, broker_value| {
-            if key.name == "aclEnable" || find_key::<ProxyConfig>(key.name).is_none() {
+            let is_broker_setting =
+                key.name == "aclEnable" || find_key::<ProxyConfig>(key.name).is_none();
+            if is_broker_setting {
                 file_values.retain(|(name, value, _)| {
                     name != key.name || broker_value.as_ref() != Some(value)
                 });
@@ -70,7 +72,7 @@ mod role {
         let has_certificate = file_values
             .iter()
             .any(|(name, ..)| name == "tls.server.certPath");
-        let (overriding, inherited) = shared_keys(&broker_config)
+        let (from_options_or_environment, inherited) = shared_keys(&broker_config)
             .into_iter()
             // If the JSON file names a certificate, the proxy does not inherit the broker's TLS test mode, which would
             // ignore that certificate.
@@ -82,7 +84,7 @@ mod role {
         let sources = Sources::default()
             .with_values(inherited)
             .with_values(file_values)
-            .with_values(overriding);
+            .with_values(from_options_or_environment);
         let config = ProxyConfig::load(&sources).map_err(start_error)?;
         for warning in config.warnings() {
             tracing::warn!("{warning}");
@@ -160,7 +162,7 @@ mod role {
         pub(crate) async fn drain_and_stop(self) {}
     }
 
-    pub(crate) fn dismiss_clients(_: &Running, _: bool) {}
+    pub(crate) fn dismiss_clients(_: &Running, _dismisses: bool) {}
 
     pub(crate) fn start(_: &BrokerConfig, _: &LocalBrokers, _: bool) -> Result<Running, String> {
         Err(

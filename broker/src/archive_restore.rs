@@ -86,6 +86,7 @@ fn begin_empty_log(
     environment: &Environment,
     archive_end: i64,
 ) -> Result<(), StartError> {
+    // `begin_log_above` expects the store of a slave.
     let config = StoreConfig {
         role: StoreRole::Slave,
         ..settings.store_config()

@@ -44,8 +44,10 @@ impl ArrivalListener {
 impl DispatchListener for ArrivalListener {
     fn is_waiting(&self) -> bool {
         let broker = self.broker.upgrade();
-        broker
-            .is_some_and(|broker| !broker.held.is_empty() || broker.receives.workers.has_waiters())
+        broker.is_some_and(|broker| {
+            let has_long_polls = !broker.held.is_empty();
+            has_long_polls || broker.receives.workers.has_waiters()
+        })
     }
 
     fn delayed_messages(&self) {
@@ -84,7 +86,6 @@ impl DispatchListener for ArrivalListener {
                 wakeups.receive_topics.insert(message.topic.into());
             }
         }
-        // SQL filters are evaluated later, off the dispatching thread.
         if broker.held.is_empty() {
             return;
         }
@@ -96,6 +97,7 @@ impl DispatchListener for ArrivalListener {
             message.tags_code,
             &mut wakeups.pulls,
         );
+        // SQL filters are evaluated later, off the dispatching thread.
         if has_sql_waiters {
             wakeups.sql_arrivals.push(SqlArrival {
                 topic: message.topic.into(),

@@ -1,5 +1,5 @@
-//! Builds the broker's services from the lowest layer up, and passes each its dependencies. It opens no socket and
-//! starts no task.
+//! Builds the broker's services from the lowest layer up, and gives each service its dependencies. This module opens no
+//! socket and starts no task.
 
 use std::sync::Arc;
 

@@ -191,9 +191,10 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
                 .await
                 .map_err(|error| error.to_string())
         };
-        return arguments
-            .options
-            .test(&config, || program::block_on("broker", 1, check));
+        let blocking_threads = 1;
+        return arguments.options.test(&config, || {
+            program::block_on("broker", blocking_threads, check)
+        });
     }
     let _logging =
         logging::init(&config.to_arc().logging, "mqbroker").map_err(|error| error.to_string())?;
@@ -205,7 +206,7 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
         return restore(config);
     }
     // Without a configuration file, run-time changes are saved in the store's folder, so reload the configuration with
-    // write access to it. A store of RocketMQ's DLedger mode is unsupported, and must not be modified.
+    // write access to that folder. A store of RocketMQ's DLedger mode is unsupported, and must not be modified.
     let config = match arguments.options.config_file.is_none()
         && start_check::refuse_dledger(&config.get()).is_ok()
     {
@@ -232,7 +233,15 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
             }
             None => (None, shutdown),
         };
-        let mut port = serve(config, started, 0, &local, (&shutdown, &proxy_monitor)).await?;
+        let previous_port = 0;
+        let mut port = serve(
+            config,
+            started,
+            previous_port,
+            &local,
+            (&shutdown, &proxy_monitor),
+        )
+        .await?;
         // `serve` also returns when the broker asks for a restart, for example to truncate a slave's log.
         while !shutdown.is_requested() {
             let config = load_config(&arguments.options, StoreAccess::Read)?;
@@ -267,7 +276,8 @@ fn shutdown_after_proxy(
 }
 
 fn repair(config: Arc<BrokerConfig>) -> Result<(), String> {
-    program::block_on("broker", 1, async {
+    let blocking_threads = 1;
+    program::block_on("broker", blocking_threads, async {
         let repaired = tokio::task::spawn_blocking(move || repair_journal(&config)).await;
         let lines = repaired.map_err(|error| error.to_string())?;
         println!("{}", lines.map_err(|error| error.to_string())?.join("\n"));
@@ -277,7 +287,8 @@ fn repair(config: Arc<BrokerConfig>) -> Result<(), String> {
 
 fn restore(config: Config<BrokerConfig>) -> Result<(), String> {
     // Several threads are needed: the restore occupies one blocking thread while it waits for work on others.
-    program::block_on("broker", 4, async {
+    let blocking_threads = 4;
+    program::block_on("broker", blocking_threads, async {
         let restoring = move || {
             restore_archive(config, &Environment::default(), &mut |line| {
                 println!("{line}")
@@ -331,10 +342,10 @@ async fn serve(
 }
 
 fn log_progress() -> impl FnMut(RecoveryProgress) + Send + 'static {
-    let mut last = Instant::now();
+    let mut last_logged = Instant::now();
     move |progress| {
-        if last.elapsed().as_secs() >= 1 {
-            last = Instant::now();
+        if last_logged.elapsed().as_secs() >= 1 {
+            last_logged = Instant::now();
             tracing::info!("recovering the store: {progress:?}");
         }
     }
@@ -437,8 +448,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let store = folder.path().join("store");
         let set = format!("storePathRootDir={}", store.display());
-        for what in ["-t", "-p", "-m"] {
-            execute(&arguments(&[what, "--set", &set]), None).unwrap();
+        for option in ["-t", "-p", "-m"] {
+            execute(&arguments(&[option, "--set", &set]), None).unwrap();
         }
         assert!(!store.exists());
         assert!(execute(&arguments(&["-t", "--set", "listenPort=x"]), None).is_err());

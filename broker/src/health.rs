@@ -88,17 +88,17 @@ impl Broker {
             .as_deref()
             .map(duplicate_master_message);
         let permission = config.broker.broker_permission;
-        let unreadable = (!perm::is_readable(permission))
+        let consumers_refused = (!perm::is_readable(permission))
             .then(|| format!("consumers are refused (brokerPermission={permission})"));
-        let access = self.access.as_ref().and_then(|access| access.trouble());
+        let access_problem = self.access.as_ref().and_then(|access| access.trouble());
         let registration = self.registration.problem(&name_servers_of(&config));
         for (kind, reason) in [
             (Kind::Store, self.log.journal_problem()),
             (Kind::Catalog, self.catalog.why_closed()),
             (Kind::Timers, self.waiting.state.problem()),
             (Kind::Replication, duplicate_broker),
-            (Kind::Access, unreadable),
-            (Kind::Access, access),
+            (Kind::Access, consumers_refused),
+            (Kind::Access, access_problem),
             (Kind::Tls, minimq_common::tls::trouble(&*config)),
             (Kind::Registration, registration),
         ] {
@@ -111,13 +111,14 @@ impl Broker {
         // Warnings about records that recovery found missing at the start or the end of the log.
         let losses = log_losses(&self.store);
         let mut archive_failure = self.archiver.problem();
+        // A store that was restored from a backup may only read the archive. While that does no harm, only warn.
         if self.archiver.only_reads_without_harm() {
             problems.add(Warning, Kind::Archive, archive_failure.take());
         }
-        let unreadable_part = self.replication.repair_problem.lock().clone();
+        let log_damage = self.replication.repair_problem.lock().clone();
         for (kind, reason) in [
             // Only consumers of the damaged records are blocked.
-            (Kind::Store, unreadable_part),
+            (Kind::Store, log_damage),
             (Kind::Store, self.scrub.error()),
             (Kind::Access, self.replication.unsaved_users_problem()),
             (Kind::Catalog, self.catalog.warning()),
@@ -226,8 +227,8 @@ impl Broker {
         // members. The first election of a new set needs only broker 0, so in a new set a missing role is a real
         // failure.
         let epochs = self.store.log_store().epochs();
-        let is_new = epochs.is_none_or(|part| part.newest_seen == 0);
-        let impact = if is_new {
+        let is_new_set = epochs.is_none_or(|epochs| epochs.newest_seen == 0);
+        let impact = if is_new_set {
             NotReady
         } else {
             self.impact_of_absent_members()

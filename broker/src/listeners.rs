@@ -25,7 +25,7 @@ pub(crate) struct Listeners {
 
 impl Listeners {
     /// Chooses the addresses to listen on: `listenPort`, and `listenPort - 2`, which RocketMQ's clients use as their
-    /// "VIP channel". With `listenPort=0`, reserves `preferred_port` instead, or any free port if it is taken.
+    /// "VIP channel". With `listenPort=0`, reserves `preferred_port` instead, or else any free port.
     pub(crate) fn bind(settings: &BrokerConfig, preferred_port: u16) -> Result<Self, StartError> {
         let ip = settings.bind_ip().map_err(StartError::Setting)?;
         let main = SocketAddr::new(ip, settings.server.listen_port);
@@ -60,8 +60,9 @@ impl Listeners {
         settings: &BrokerConfig,
         latencies: Option<Arc<Latencies>>,
     ) -> Result<ServerHandle, StartError> {
-        let idle_seconds =
-            u64::try_from(settings.server.server_channel_max_idle_time_seconds).unwrap_or(120);
+        let default_idle_seconds = 120;
+        let idle_seconds = u64::try_from(settings.server.server_channel_max_idle_time_seconds)
+            .unwrap_or(default_idle_seconds);
         let mut config = ServerConfig::new(self.addrs[0]);
         config.addrs = self.addrs;
         let defaults = Limits::default();
@@ -155,13 +156,17 @@ mod tests {
         sources.set_key("bindAddress", "127.0.0.1");
         sources.set_key("listenPort", "0");
         let settings = Config::<BrokerConfig>::load(&sources).unwrap().to_arc();
+        let any_port = 0;
         let chosen: Vec<_> = (0..100)
-            .map(|_| Listeners::bind(&settings, 0).unwrap())
+            .map(|_| Listeners::bind(&settings, any_port).unwrap())
             .collect();
         for _ in 0..2000 {
             let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
             let port = other.local_addr().unwrap().port();
-            assert!(chosen.iter().all(|one| one.port != port), "{port}");
+            assert!(
+                chosen.iter().all(|listeners| listeners.port != port),
+                "{port}"
+            );
         }
     }
 }

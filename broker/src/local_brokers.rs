@@ -68,16 +68,16 @@ fn register_redirects(running: &Running) -> Vec<Arc<LocalServer>> {
         .is_some()
         .then_some(broker.local_identity.resolved_ip);
     let ha_address = identity.ha_address.clone();
-    let mut ports = vec![LocalServer::register(listening, acl_ip, move |address| {
+    let mut redirects = vec![LocalServer::register(listening, acl_ip, move |address| {
         address == identity.address || address == identity.address_in_routes(&config.get())
     })];
     if let Some(Ok(port)) = ha_address.rsplit(':').next().map(str::parse::<u16>) {
         let listening = SocketAddr::new(listening.ip(), port);
-        ports.push(LocalServer::register(listening, acl_ip, move |address| {
+        redirects.push(LocalServer::register(listening, acl_ip, move |address| {
             address == ha_address
         }));
     }
-    ports
+    redirects
 }
 
 /// The source address to report for a pipe. It is the one that a TCP connection from this machine would have, so that

@@ -154,7 +154,7 @@ pub struct Broker {
     pub(crate) node_problems: std::sync::OnceLock<
         tokio::sync::watch::Receiver<minimq_protocol::internal::health::ProblemList>,
     >,
-    /// The proxy in this process. Its metrics are served with the broker's.
+    /// The proxy in this process, if there is one. Its metrics are served with the broker's.
     pub(crate) proxy: std::sync::OnceLock<Option<Arc<dyn minimq_common::monitoring::Monitored>>>,
     pub(crate) log: Arc<Log>,
     pub(crate) metadata: Arc<Metadata>,

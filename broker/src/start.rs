@@ -31,6 +31,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const SLAVE_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a master waits for the catalog before it first registers its topics.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
+const NO_PREFERRED_PORT: u16 = 0;
 
 /// A started broker: its state and its sockets.
 pub struct Running {
@@ -61,7 +62,7 @@ impl Broker {
         config: Config<BrokerConfig>,
         progress: impl FnMut(RecoveryProgress) + Send + 'static,
     ) -> Result<Running, StartError> {
-        Self::start_at(config, 0, progress).await
+        Self::start_at(config, NO_PREFERRED_PORT, progress).await
     }
 
     /// As [`start`](Self::start), but with `listenPort=0` the broker takes `port` if it is free, so that a restarted
@@ -80,7 +81,7 @@ impl Broker {
         config: Config<BrokerConfig>,
         environment: Environment,
     ) -> Result<Running, StartError> {
-        Self::open_boxed(config, 0, environment, Box::new(|_| ())).await
+        Self::open_boxed(config, NO_PREFERRED_PORT, environment, Box::new(|_| ())).await
     }
 
     /// Boxes the future of `open`, to save compile time. A future is compiled in the crate that polls it, together with
@@ -212,8 +213,8 @@ async fn open_store(
 }
 
 async fn prepare_to_serve(broker: &Arc<Broker>, addrs: &[SocketAddr]) {
-    // Another broker on this machine may use a port of `addrs` for replication. Ask it to release the port before the
-    // server listens.
+    // Another broker on this machine may use a port of `addrs` for replication. Ask it to release the port before this
+    // broker's server listens.
     for addr in addrs {
         ha::port::request_release(*addr).await;
     }
@@ -246,11 +247,11 @@ async fn wait_for_cluster(broker: &Broker) {
     broker.registrar.wait_for_first_registration().await;
     // Until the other masters have said which consumer groups exist, this broker cannot recognise a new group, and
     // starts every group at the first message.
-    let registered = broker.registration.registered.get();
+    let last_registration = broker.registration.registered.get();
     broker
         .positions
         .new_sets
-        .wait_for_discovery(registered)
+        .wait_for_discovery(last_registration)
         .await;
 }
 

@@ -58,7 +58,8 @@ pub(crate) async fn check(config: &Config<BrokerConfig>) -> Result<(), StartErro
     settings.server_tls().check()?;
     settings.client_tls().check()?;
     // With a fixed port, `bind` only chooses the addresses, so a running broker is no obstacle.
-    let listeners = Listeners::bind(&settings, 0)?;
+    let any_free_port = 0;
+    let listeners = Listeners::bind(&settings, any_free_port)?;
     for addr in &listeners.addrs {
         check_address(*addr)
             .map_err(|error| StartError::Listen(minimq_remoting::cannot_listen(addr, &error)))?;

@@ -109,7 +109,8 @@ async fn maintain_journal(broker: Arc<Broker>) {
         // Refresh the broker keys first, since they determine how much of the log may be deleted. On a slave, the
         // journal may have changed them.
         broker.catalog.keys.refresh();
-        // A slave whose master writes a journal holds the whole log for the archive until it has loaded that journal.
+        // If a slave's master writes a journal, the slave keeps its whole log until it has loaded that journal, because
+        // it cannot yet tell which topics are archived.
         archive_hold
             .advance(broker.config.get().is_slave() && broker.master.writes_journal())
             .await;
@@ -214,14 +215,14 @@ async fn expire_filter_servers(broker: Arc<Broker>) {
 
 /// Periodically removes lagging slaves from the in-sync set, and saves that set.
 ///
-/// After a restart, the store hides the messages above the saved high watermark until slaves confirm them. This task
-/// then wakes the long polls.
+/// After a restart, the store hides the messages above the saved high watermark until slaves confirm them. Once the
+/// messages are visible, this task wakes the long polls.
 async fn watch_slaves(broker: Arc<Broker>) {
     let mut hides_messages = broker.store.hides_messages();
     loop {
-        let max_lag = broker.config.get().store.ha_max_time_slave_not_catchup;
+        let max_lag_ms = broker.config.get().store.ha_max_time_slave_not_catchup;
         // Check several times within the allowed lag, and also when a slave's lease expires.
-        let period = Duration::from_millis((max_lag / 8).min(500));
+        let period = Duration::from_millis((max_lag_ms / 8).min(500));
         tokio::select! {
             biased;
             () = broker.slaves.closed.cancelled() => return,
@@ -231,8 +232,8 @@ async fn watch_slaves(broker: Arc<Broker>) {
         broker.replication.report_in_sync_change();
         // Tell the health check whether this broker has been able to store messages since it started.
         broker.update_has_worked();
-        if std::mem::replace(&mut hides_messages, broker.store.hides_messages()) && !hides_messages
-        {
+        let was_hiding = std::mem::replace(&mut hides_messages, broker.store.hides_messages());
+        if was_hiding && !hides_messages {
             broker.pulls.resume_all_polls();
         }
         let broker = broker.clone();

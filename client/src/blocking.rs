@@ -45,7 +45,7 @@ struct BackgroundRuntime {
 impl BackgroundRuntime {
     fn start() -> Result<Self> {
         let (stop, stopped) = oneshot::channel();
-        let (handle_sender, runtime) = mpsc::channel();
+        let (handle_sender, handle_receiver) = mpsc::channel();
         // The runtime is created and dropped on the new thread, because tokio panics if a runtime is dropped inside
         // another runtime's task.
         let serve = move || match tokio::runtime::Builder::new_current_thread()
@@ -62,7 +62,10 @@ impl BackgroundRuntime {
         let thread = thread::Builder::new().name("minimq-client".to_owned());
         let thread = thread.spawn(serve).map_err(failed)?.thread().id();
         Ok(Self {
-            runtime: runtime.recv().map_err(|_| Error::Closed)?.map_err(failed)?,
+            runtime: handle_receiver
+                .recv()
+                .map_err(|_| Error::Closed)?
+                .map_err(failed)?,
             thread,
             _stop: stop,
         })
@@ -87,8 +90,8 @@ impl BackgroundRuntime {
         result.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
-    /// On the background thread, which must not block, `shutdown` is dropped without running. The asynchronous client,
-    /// producer or consumer then shuts down once its handles are dropped.
+    /// If the caller is the background thread, which must not block, `shutdown` is dropped without running. The
+    /// asynchronous client, producer or consumer then shuts down once its handles are dropped.
     fn run_shutdown(&self, shutdown: impl Future<Output = ()> + Send + 'static) {
         let _ = self.run(shutdown.map(Ok));
     }
@@ -108,7 +111,7 @@ impl Drop for Shared {
     }
 }
 
-/// The blocking form of [`crate::Client`]. Cheap to clone. It ends when its last clone, producer and consumer is
+/// The blocking form of [`crate::Client`]. Cheap to clone. It ends when all its clones, producers and consumers are
 /// dropped.
 #[derive(Debug, Clone)]
 pub struct Client(Arc<Shared>);

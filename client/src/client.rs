@@ -22,7 +22,8 @@ use crate::requests::BrokerRequests;
 use crate::settings::Settings;
 use crate::time_limits;
 
-/// TCP keepalive probes are sent at half of `ClientBuilder::max_silence`, and Linux limits their interval to 32,767 s.
+/// The upper limit of `ClientBuilder::max_silence`. TCP keepalive probes are sent after half of that time, and Linux
+/// limits their interval to 32,767 s.
 const MAX_SILENCE: Duration = Duration::from_secs(18 * 3600);
 
 /// Builder of a [`Client`]. Time limits and periods must be at least 1 ms, and `Duration::MAX` means never.
@@ -234,7 +235,7 @@ impl ClientBuilder {
         } else {
             ip.to_string()
         };
-        let remoting = ClientConfig {
+        let remoting_config = ClientConfig {
             connect_timeout: self.connect_timeout,
             silence: self.max_silence,
             serialize: self.serialize,
@@ -243,7 +244,7 @@ impl ClientBuilder {
             ..ClientConfig::default()
         };
         let requests = Arc::new(BrokerRequests::default());
-        let remoting = Remoting::with_requests(remoting, requests.clone())?;
+        let remoting = Remoting::with_requests(remoting_config, requests.clone())?;
         let dialler = Dialler {
             name_servers: name_servers.clone(),
             uses_local_addresses: self.uses_local_addresses,
@@ -492,8 +493,8 @@ mod tests {
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
-        let nobody = Client::builder().name_server_endpoint("http://127.0.0.1:1/x");
-        let error = nobody.build().await.unwrap_err();
+        let unreachable = Client::builder().name_server_endpoint("http://127.0.0.1:1/x");
+        let error = unreachable.build().await.unwrap_err();
         assert!(
             error.to_string().contains("http://127.0.0.1:1/x"),
             "{error}"

@@ -197,7 +197,7 @@ impl Core {
         expect_success(addr, answer)
     }
 
-    /// Also requests a heartbeat, because the route may have new brokers.
+    /// Makes all consumers rebalance, and requests a heartbeat, because the route may have new brokers.
     pub(crate) fn route_changed(&self) {
         self.request_heartbeat();
         for consumer in &self.consumers {
@@ -245,7 +245,7 @@ impl Core {
         join_all(consumers.iter().map(|member| member.stop())).await;
         self.cleanup_tasks.close();
         self.cleanup_tasks.wait().await;
-        // Stop the producers that send traces last, because the other producers' traces go through them.
+        // Stop the trace producers last, because the other producers' traces go through them.
         for is_trace_producer in [false, true] {
             let producers: Vec<_> = self
                 .producers
@@ -310,7 +310,8 @@ async fn refresh_name_servers(core: Weak<Core>, url: String, period: Duration) {
     loop {
         tokio::time::sleep(period).await;
         let Some(core) = core.upgrade() else { return };
-        match fetch_endpoint(&url, Duration::from_secs(3)).await {
+        let timeout = Duration::from_secs(3);
+        match fetch_endpoint(&url, timeout).await {
             Ok(list) => {
                 if core.name_servers.replace(&list) {
                     tracing::info!(%list, "new list of name servers");

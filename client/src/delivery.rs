@@ -232,8 +232,8 @@ impl Delivery {
         }
     }
 
-    /// The error text recorded in this process, to attach to a retry or dead letter. With `None`, the message keeps the
-    /// error text that it already has.
+    /// The error text recorded in this process, to attach to a retry or dead letter. If this returns `None`, the
+    /// message keeps the error text that it already has.
     pub(crate) fn error_to_report(&self) -> Option<String> {
         let earlier = || self.local_error.as_deref().map(str::to_owned);
         self.shared.failure.text().or_else(earlier)

@@ -71,8 +71,8 @@ impl Dialler {
             }
         } else if let Some(broker) = fingerprints.broker_of(addr)
             // `addr` is a filter server. It has no fingerprint, but runs beside its broker, so the broker is probed
-            // instead, unless it already has a verified connection. If the broker does not answer the probe, the filter
-            // server is accepted.
+            // instead, unless this client already has a verified connection to the broker. If the broker does not
+            // answer the probe, the filter server is accepted.
             && remoting.connection(&broker).is_none()
             && let Ok(probe) = attempt.dial(&broker).await
             && let Ok(false) = self.is_expected_broker(&broker, &probe, remoting).await

@@ -595,7 +595,7 @@ mod tests {
             assert_eq!(error.never_sent(), never_sent, "{error}");
         }
         let text = || "t".to_owned();
-        let never = [
+        let not_retryable = [
             Error::NoNameServer,
             refused(response::MESSAGE_ILLEGAL),
             refused(response::REQUEST_CODE_NOT_SUPPORTED),
@@ -620,7 +620,7 @@ mod tests {
                 source: std::io::Error::other("x").into(),
             },
         ];
-        for error in never {
+        for error in not_retryable {
             assert!(!error.is_retryable(), "{error}");
         }
     }

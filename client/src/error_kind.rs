@@ -94,16 +94,16 @@ impl Error {
 /// only the remark tells the two apart.
 fn access_failure(code: i32, remark: &str) -> Option<ErrorKind> {
     let has_any = |parts: &[&str]| parts.iter().any(|part| remark.contains(part));
-    let names_exception = has_any(&[
+    let mentions_exception = has_any(&[
         "AclException: ",
         "AuthenticationException: ",
         "AuthorizationException: ",
     ]);
     let is_about_access = match code {
-        response::SYSTEM_ERROR => names_exception,
+        response::SYSTEM_ERROR => mentions_exception,
         // RocketMQ 5 leaves out the name of the exception.
         response::NO_PERMISSION => {
-            names_exception
+            mentions_exception
                 || remark.starts_with("User:")
                 || has_any(&[
                     "check signature failed",

@@ -30,7 +30,7 @@ pub(crate) fn spawn(
 ) -> PendingRequest {
     let request = core.stopping.clone().run_until_cancelled_owned(request);
     let task = core.runtime.spawn(request);
-    task.map(|ended| ended.ok().flatten().unwrap_or(Err(Error::Closed)))
+    task.map(|joined| joined.ok().flatten().unwrap_or(Err(Error::Closed)))
         .boxed()
         .shared()
 }
@@ -78,10 +78,10 @@ impl StateUpdates {
         update: impl Future<Output = Result<()>> + Send + 'static,
     ) -> PendingRequest {
         let server = self.for_server(addr);
-        let serialized = server.clone().run_exclusively(update);
+        let exclusive_update = server.clone().run_exclusively(update);
         let mut waiting = server.waiting.lock();
         waiting
-            .get_or_insert_with(|| spawn(core, serialized))
+            .get_or_insert_with(|| spawn(core, exclusive_update))
             .clone()
     }
 

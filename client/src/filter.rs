@@ -271,6 +271,7 @@ mod tests {
             (data.sub_string.as_str(), data.tags_set),
             ("a || b ||a", vec!["a".into(), "b".into()])
         );
+        // The hash of a one-letter tag is the letter's character code.
         assert_eq!(data.code_set, [97, 98]);
         assert!(!data.class_filter_mode);
         assert!(Subscription::new("t".into(), Filter::tags("||")).is_err());

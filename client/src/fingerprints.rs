@@ -17,8 +17,8 @@ pub(crate) struct Fingerprints {
 }
 
 impl Fingerprints {
-    pub(crate) fn record(&self, answer: &Command) {
-        for (addr, fingerprint) in fingerprints_in(answer) {
+    pub(crate) fn record(&self, name_server_answer: &Command) {
+        for (addr, fingerprint) in fingerprints_in(name_server_answer) {
             self.by_address.insert(addr.into(), fingerprint.into());
         }
     }

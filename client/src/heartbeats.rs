@@ -79,7 +79,7 @@ impl Core {
             producer_data_set: self
                 .producers
                 .iter()
-                .map(|member| producer(member.key().clone()))
+                .map(|entry| producer(entry.key().clone()))
                 .collect(),
             consumer_data_set: self
                 .consumers

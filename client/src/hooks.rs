@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::properties::{Properties, name as property};
-use minimq_protocol::timer::Wish;
+use minimq_protocol::timer::Wish as RequestedDeliveryTime;
 
 use crate::error::{Error, Result};
 use crate::producer::{SendReceipt, TransactionState};
@@ -27,7 +27,9 @@ impl MessageKind {
     fn of(properties: Properties<'_>) -> Self {
         if properties.get(property::TRAN_MSG) == Some("true") {
             Self::Half
-        } else if properties.get(property::DELAY).is_some() || Wish::of(properties).is_some() {
+        } else if properties.get(property::DELAY).is_some()
+            || RequestedDeliveryTime::of(properties).is_some()
+        {
             Self::Delayed
         } else {
             Self::Normal

@@ -109,8 +109,9 @@ impl Core {
     pub(crate) fn refresh_route_if_forwarded(self: &Arc<Self>, answer: &Command, topic: &str) {
         if answer.ext.contains(minimq_protocol::refusal::FORWARDED) {
             let (core, topic) = (self.clone(), topic.to_owned());
+            let max_age = Duration::from_millis(500);
             self.runtime
-                .spawn(async move { core.refresh_route(&topic, Duration::from_millis(500)).await });
+                .spawn(async move { core.refresh_route(&topic, max_age).await });
         }
     }
 
@@ -147,7 +148,8 @@ impl Core {
             self.routes.failed_fetches.remove(topic);
         }
         let route = Arc::new(fetched?);
-        if self.routes.put(topic, route.clone(), false) {
+        let is_provisional = false;
+        if self.routes.put(topic, route.clone(), is_provisional) {
             self.route_changed();
         }
         Ok(route)
@@ -180,22 +182,24 @@ impl Core {
         }
     }
 
-    /// If the topic does not exist, returns a provisional route with up to `queues` queues at each broker.
-    pub(crate) async fn route_to_send(&self, topic: &str, queues: i32) -> Result<Arc<Route>> {
+    /// If the topic does not exist, returns a provisional route with up to `queue_count` queues at each broker.
+    pub(crate) async fn route_to_send(&self, topic: &str, queue_count: i32) -> Result<Arc<Route>> {
         if let Some(cached) = self.routes.topics.get(topic)
             && !cached.route.writable.is_empty()
         {
             return Ok(cached.route.clone());
         }
-        match self.refresh_route(topic, Duration::from_millis(200)).await {
+        let max_age = Duration::from_millis(200);
+        match self.refresh_route(topic, max_age).await {
             Err(missing @ Error::TopicNotFound { .. }) => {
                 let template = match self.fetch_route(name::AUTO_CREATE_TOPIC).await {
                     Ok(template) => template,
                     Err(Error::TopicNotFound { .. }) => return Err(missing),
                     Err(error) => return Err(error),
                 };
-                let route = Arc::new(template.for_new_topic(topic, queues));
-                if self.routes.put(topic, route.clone(), true) {
+                let route = Arc::new(template.for_new_topic(topic, queue_count));
+                let is_provisional = true;
+                if self.routes.put(topic, route.clone(), is_provisional) {
                     self.route_changed();
                 }
                 Ok(route)
@@ -215,7 +219,8 @@ impl Core {
         if let Some(addr) = self.routes.master(broker_name) {
             return Ok(addr);
         }
-        let _ = self.refresh_route(topic, Duration::from_secs(1)).await?;
+        let max_age = Duration::from_secs(1);
+        let _ = self.refresh_route(topic, max_age).await?;
         self.routes
             .master(broker_name)
             .ok_or_else(|| Error::broker_not_found(broker_name))

@@ -39,13 +39,14 @@ fn lost_masters(core: &Core) -> BTreeMap<String, Vec<String>> {
 async fn poll_master(core: &Core, broker: &str, topics: &[String], round: usize) {
     // Rotate through the topics, because one of them may have been deleted at that broker.
     let topic = &topics[round % topics.len()];
-    let route = core.refresh_route(topic, Duration::ZERO).await;
+    let max_cache_age = Duration::ZERO;
+    let route = core.refresh_route(topic, max_cache_age).await;
     if route.is_ok_and(|route| route.has_master(broker)) {
-        let others: Vec<_> = topics
+        let other_topics: Vec<_> = topics
             .iter()
             .filter(|other| *other != topic)
             .cloned()
             .collect();
-        core.refresh_routes(&others, Duration::ZERO).await;
+        core.refresh_routes(&other_topics, max_cache_age).await;
     }
 }

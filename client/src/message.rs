@@ -163,7 +163,7 @@ impl Message {
             .any(|(name, value)| name == name::PRIORITY && priority_of(value).is_some())
     }
 
-    fn excludes_priority(&self) -> bool {
+    fn conflicts_with_priority(&self) -> bool {
         self.is_delayed()
             || self.reserved_property(name::TRAN_MSG).is_some()
             || self
@@ -283,7 +283,7 @@ impl Message {
                 "it has a time, and also a delay level or a timer's property: choose one".into(),
             );
         }
-        if self.has_priority() && self.excludes_priority() {
+        if self.has_priority() && self.conflicts_with_priority() {
             return refuse(
                 "it has a priority, and also a delay, a message group or a transaction: choose one"
                     .into(),
@@ -321,7 +321,7 @@ impl Message {
         Ok(())
     }
 
-    /// Skips `UNIQ_KEY`, which holds the unique id.
+    /// Visits all properties except `UNIQ_KEY`, which holds the unique id.
     fn each_property(&self, mut visit: impl FnMut(&str, &str)) {
         for (name, value) in &self.user_properties {
             visit(name, value);
@@ -380,16 +380,17 @@ mod tests {
 
     #[test]
     fn wrong_messages_are_refused_before_they_are_sent() {
-        let refused = |message: Message| message.check(10).is_err();
+        let max_size = 10;
+        let refused = |message: Message| message.check(max_size).is_err();
         assert!(refused(Message::new("t", "")));
-        assert!(refused(Message::new("t", vec![0; 11])));
+        assert!(refused(Message::new("t", vec![0; max_size + 1])));
         assert!(refused(Message::new("", "x")));
         assert!(refused(Message::new("a b", "x")));
         assert!(refused(Message::new("t", "x").property("TAGS", "x")));
         assert!(refused(Message::new("t", "x").property("a", "\u{1}")));
         assert!(refused(Message::new("t", "x").tag("\u{2}")));
-        let blank = Message::new("t", "x").key("a").key("order 17").key("b");
-        let error = blank.check(10).unwrap_err().to_string();
+        let with_space = Message::new("t", "x").key("a").key("order 17").key("b");
+        let error = with_space.check(max_size).unwrap_err().to_string();
         assert!(error.contains("\"order 17\" contains a space"), "{error}");
         assert!(!refused(
             Message::new("t", "x").tag("a").key("k").property("a", "b")
@@ -398,29 +399,32 @@ mod tests {
 
     #[test]
     fn properties_hold_everything_once() {
-        let text = Message::new("t", "x")
+        let message = Message::new("t", "x")
             .tag("a")
             .key("k1")
             .key("k2")
             .property("p", "1")
             .property("p", "2")
             .delay_level(3);
-        let text = text.properties("ID").unwrap();
-        let text = text.properties();
-        assert_eq!(text.get("KEYS"), Some("k1 k2"));
-        assert_eq!(text.iter().filter(|(name, _)| *name == "p").count(), 1);
-        assert_eq!(text.get("p"), Some("2"));
-        assert_eq!(text.get("DELAY"), Some("3"));
+        let encoded = message.properties("ID").unwrap();
+        let properties = encoded.properties();
+        assert_eq!(properties.get("KEYS"), Some("k1 k2"));
         assert_eq!(
-            (text.get("WAIT"), text.get("UNIQ_KEY")),
+            properties.iter().filter(|(name, _)| *name == "p").count(),
+            1
+        );
+        assert_eq!(properties.get("p"), Some("2"));
+        assert_eq!(properties.get("DELAY"), Some("3"));
+        assert_eq!(
+            (properties.get("WAIT"), properties.get("UNIQ_KEY")),
             (Some("true"), Some("ID"))
         );
         // The longest possible text is accepted, one more byte is not.
-        let with = |length| Message::new("t", "x").property("p", "v".repeat(length));
-        let others = with(1).properties("ID").unwrap().as_str().len() - 1;
-        let longest = with(MAX_PROPERTIES_LEN - others);
+        let with_value_len = |length| Message::new("t", "x").property("p", "v".repeat(length));
+        let overhead = with_value_len(1).properties("ID").unwrap().as_str().len() - 1;
+        let longest = with_value_len(MAX_PROPERTIES_LEN - overhead);
         assert_eq!(longest.properties("ID").unwrap().as_str().len(), 32_767);
-        let longer = with(MAX_PROPERTIES_LEN - others + 1);
+        let longer = with_value_len(MAX_PROPERTIES_LEN - overhead + 1);
         assert!(longer.properties("ID").is_err());
     }
 }

@@ -94,6 +94,7 @@ impl NameServers {
         let mut gateway_failure = None;
         let mut calls = FuturesUnordered::new();
         let mut last_error = None;
+        // Each failure, and each `HEDGE_DELAY` without an answer, adds a call to one more server.
         loop {
             if let Some(index) = unasked.next() {
                 let call =
@@ -157,6 +158,7 @@ fn parse(text: &str) -> Vec<Arc<str>> {
     let mut list: Vec<Arc<str>> = Vec::new();
     for item in text.split([';', ',']) {
         let item = item.trim();
+        // As in the Java client, a URL stands for the last part of its path.
         let item = item.strip_prefix("http://").unwrap_or(item);
         let item = item.rsplit('/').next().unwrap_or(item);
         if !item.is_empty() && !list.iter().any(|known| &**known == item) {
@@ -194,18 +196,19 @@ mod tests {
 
     #[tokio::test]
     async fn a_dead_name_server_is_left_for_the_next_one() {
+        use minimq_protocol::code::request::GET_ROUTEINFO_BY_TOPIC;
         use minimq_remoting::{Answers, ClientConfig, Connection, Server, ServerConfig, Service};
-        struct Ok200;
-        impl Service for Ok200 {
+        struct AlwaysAnswers;
+        impl Service for AlwaysAnswers {
             type Session = ();
             fn open(&self, _: &Connection) {}
             fn request(&self, _: &mut (), request: Command, answers: &mut Answers<'_>) {
-                answers.refuse(request.id(), 0, "here");
+                answers.refuse(request.id(), response::SUCCESS, "here");
             }
         }
         let server = Server::bind(
             ServerConfig::new("127.0.0.1:0".parse().unwrap()),
-            Arc::new(Ok200),
+            Arc::new(AlwaysAnswers),
         )
         .unwrap()
         .spawn();
@@ -215,7 +218,11 @@ mod tests {
         let remoting = Remoting::new(ClientConfig::default()).unwrap();
         for _ in 0..2 {
             let (addr, answer) = servers
-                .call(&remoting, &Command::request(105), Duration::from_secs(3))
+                .call(
+                    &remoting,
+                    &Command::request(GET_ROUTEINFO_BY_TOPIC),
+                    Duration::from_secs(3),
+                )
                 .await
                 .unwrap();
             assert_eq!((&*addr, answer.remark()), (live.as_str(), "here"));

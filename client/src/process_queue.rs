@@ -120,6 +120,7 @@ mod tests {
     use proptest::prelude::*;
     use std::collections::BTreeSet;
 
+    const BODY_SIZE: usize = 7;
     const LIMITS: BufferLimits = BufferLimits {
         messages: 5,
         bytes: 1000,
@@ -167,8 +168,11 @@ mod tests {
 
     #[derive(Debug, Clone)]
     enum Step {
+        /// The number of messages, and the number of offsets skipped before them.
         Pull(u8, u8),
+        /// The number of messages.
         Take(u8),
+        /// The value selects one of the messages in progress, here and in `PutBack`.
         Finish(u8),
         PutBack(u8),
     }
@@ -189,39 +193,39 @@ mod tests {
         fn the_commit_never_passes_an_unfinished_message(steps in proptest::collection::vec(step(), 0..200)) {
             let mut queue = ProcessQueue::new(3);
             let mut unfinished = BTreeSet::new();
-            let mut out: Vec<(i64, i64)> = Vec::new();
+            let mut in_progress: Vec<(i64, i64)> = Vec::new();
             for step in steps {
                 match step {
                     Step::Pull(count, gap) if !queue.is_full(&LIMITS) => {
                         let start = queue.next_offset() + i64::from(gap);
                         let end = start + i64::from(count);
-                        queue.put((start..end).map(|offset| (offset, 7, offset)), end);
+                        queue.put((start..end).map(|offset| (offset, BODY_SIZE, offset)), end);
                         unfinished.extend(start..end);
                     }
                     Step::Pull(..) => prop_assert!(!unfinished.is_empty(), "full although nothing is unfinished"),
                     Step::Take(count) => {
                         let taken = queue.take(count.into());
-                        for one in &taken {
-                            prop_assert!(out.iter().all(|other| other.0 != one.0));
-                            prop_assert!(unfinished.contains(&one.0));
+                        for (offset, _) in &taken {
+                            prop_assert!(in_progress.iter().all(|(other, _)| other != offset));
+                            prop_assert!(unfinished.contains(offset));
                         }
-                        out.extend(taken);
+                        in_progress.extend(taken);
                     }
-                    Step::Finish(which) if !out.is_empty() => {
-                        let (offset, _) = out.remove(usize::from(which) % out.len());
+                    Step::Finish(which) if !in_progress.is_empty() => {
+                        let (offset, _) = in_progress.remove(usize::from(which) % in_progress.len());
                         queue.finish(offset);
                         unfinished.remove(&offset);
                     }
-                    Step::PutBack(which) if !out.is_empty() => {
-                        let one = out.remove(usize::from(which) % out.len());
-                        queue.put_back(vec![one]);
+                    Step::PutBack(which) if !in_progress.is_empty() => {
+                        let message = in_progress.remove(usize::from(which) % in_progress.len());
+                        queue.put_back(vec![message]);
                     }
                     Step::Finish(_) | Step::PutBack(_) => {}
                 }
                 prop_assert_eq!(queue.committable_offset(), unfinished.first().copied().unwrap_or(queue.next_offset()));
                 prop_assert_eq!(queue.len(), unfinished.len());
-                prop_assert_eq!(queue.waiting_count() + out.len(), unfinished.len());
-                prop_assert_eq!(queue.bytes(), unfinished.len() * 7);
+                prop_assert_eq!(queue.waiting_count() + in_progress.len(), unfinished.len());
+                prop_assert_eq!(queue.bytes(), unfinished.len() * BODY_SIZE);
             }
         }
 
@@ -240,20 +244,20 @@ mod tests {
             let mut offset = 0;
             let offsets: Vec<i64> = gaps.iter().map(|gap| { offset += 1 + gap; offset }).collect();
             let end = offset + 1;
-            let (mut queue, mut out, mut done) = (ProcessQueue::new(0), Vec::new(), 0);
+            let (mut queue, mut in_progress, mut done) = (ProcessQueue::new(0), Vec::new(), 0);
             for pick in picks.iter().cycle().take(4000) {
                 if !queue.is_full(&limits) && queue.next_offset() < end {
-                    let next: Vec<i64> =
-                        offsets.iter().copied().filter(|one| *one >= queue.next_offset()).take(batch).collect();
-                    let upto = next.last().map_or(end, |last| last + 1);
-                    queue.put(next.into_iter().map(|one| (one, 7, one)), upto);
+                    let pulled: Vec<i64> =
+                        offsets.iter().copied().filter(|at| *at >= queue.next_offset()).take(batch).collect();
+                    let next = pulled.last().map_or(end, |last| last + 1);
+                    queue.put(pulled.into_iter().map(|at| (at, BODY_SIZE, at)), next);
                 }
                 match pick % 2 {
-                    0 => out.extend(queue.take(1)),
-                    _ if out.is_empty() => {}
+                    0 => in_progress.extend(queue.take(1)),
+                    _ if in_progress.is_empty() => {}
                     _ => {
-                        let (one, _) = out.remove(usize::from(*pick) / 2 % out.len());
-                        queue.finish(one);
+                        let (at, _) = in_progress.remove(usize::from(*pick) / 2 % in_progress.len());
+                        queue.finish(at);
                         done += 1;
                     }
                 }
@@ -261,21 +265,22 @@ mod tests {
                     break;
                 }
             }
-            // In rare cases the random choices were not sufficient. Then alternate between the two steps.
+            // In rare cases the random picks leave messages unfinished. Then take and finish them in turn.
             while done < offsets.len() {
-                let before = (queue.next_offset(), queue.waiting_count(), out.len(), done);
+                let before = (queue.next_offset(), queue.waiting_count(), in_progress.len(), done);
                 if !queue.is_full(&limits) && queue.next_offset() < end {
-                    let next: Vec<i64> =
-                        offsets.iter().copied().filter(|one| *one >= queue.next_offset()).take(batch).collect();
-                    let upto = next.last().map_or(end, |last| last + 1);
-                    queue.put(next.into_iter().map(|one| (one, 7, one)), upto);
+                    let pulled: Vec<i64> =
+                        offsets.iter().copied().filter(|at| *at >= queue.next_offset()).take(batch).collect();
+                    let next = pulled.last().map_or(end, |last| last + 1);
+                    queue.put(pulled.into_iter().map(|at| (at, BODY_SIZE, at)), next);
                 }
-                out.extend(queue.take(1));
-                if let Some((one, _)) = out.pop() {
-                    queue.finish(one);
+                in_progress.extend(queue.take(1));
+                if let Some((at, _)) = in_progress.pop() {
+                    queue.finish(at);
                     done += 1;
                 }
-                prop_assert_ne!(before, (queue.next_offset(), queue.waiting_count(), out.len(), done), "it is stuck");
+                let after = (queue.next_offset(), queue.waiting_count(), in_progress.len(), done);
+                prop_assert_ne!(before, after, "the queue is stuck");
             }
             prop_assert_eq!((queue.len(), queue.bytes()), (0, 0));
         }
@@ -287,11 +292,11 @@ mod tests {
             let mut queue = ProcessQueue::new(0);
             queue.put((0..30).map(|offset| (offset, 1, offset)), 30);
             let mut ended = Vec::new();
-            for again in fails.into_iter().chain(std::iter::repeat_n(false, 30)) {
+            for has_failed in fails.into_iter().chain(std::iter::repeat_n(false, 30)) {
                 let Some((offset, message)) = queue.take(1).pop() else { break };
                 prop_assert_eq!(queue.len() - queue.waiting_count(), 1);
                 prop_assert_eq!(queue.committable_offset(), offset);
-                match again {
+                match has_failed {
                     true => queue.put_back(vec![(offset, message)]),
                     false => {
                         queue.finish(offset);

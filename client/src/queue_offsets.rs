@@ -136,8 +136,8 @@ impl Core {
         Ok(none_if_refused::<NoHeader>(response::QUERY_NOT_FOUND, answer)?.is_some())
     }
 
-    /// For a group without a committed offset, returns the broker's default start offset, or `None` if the broker
-    /// answers "not found".
+    /// The group's committed offset. For a group without one, returns the broker's default start offset, or `None` if
+    /// the broker answers "not found".
     pub(crate) async fn stored_offset(
         &self,
         addr: &str,

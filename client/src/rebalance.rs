@@ -121,7 +121,7 @@ impl Allocation {
         }
     }
 
-    /// `index` is the position of `client_id` in `member_ids`. Both lists are sorted.
+    /// The queues of the member at `index` in `member_ids`, which is `client_id`. Both lists are sorted.
     fn share(
         &self,
         client_id: &str,
@@ -231,10 +231,10 @@ fn nearby(
     queues: &[MessageQueue],
     member_ids: &[String],
 ) -> Result<Vec<MessageQueue>, AllocationError> {
-    let require_room = |found: Option<String>, of: &str| {
+    let require_room = |found: Option<String>, broker_or_client: &str| {
         found
             .filter(|room| !room.is_empty())
-            .ok_or_else(|| AllocationError::NoRoom(of.to_owned()))
+            .ok_or_else(|| AllocationError::NoRoom(broker_or_client.to_owned()))
     };
     let mut queues_by_room: BTreeMap<String, Vec<MessageQueue>> = BTreeMap::new();
     for queue in queues {
@@ -270,17 +270,17 @@ fn ring(member_ids: &[String], virtual_nodes: usize) -> BTreeMap<u32, &str> {
 }
 
 fn owner<'a>(ring: &BTreeMap<u32, &'a str>, key: &str) -> Option<&'a str> {
-    let at = ring_hash(key);
-    ring.range(at..)
+    let position = ring_hash(key);
+    ring.range(position..)
         .next()
         .or_else(|| ring.iter().next())
         .map(|(_, id)| *id)
 }
 
 fn ring_hash(key: &str) -> u32 {
-    let sum = Md5::digest(key.as_bytes());
-    let (first, _) = sum.split_at(4);
-    first
+    let digest = Md5::digest(key.as_bytes());
+    let (first_bytes, _) = digest.split_at(4);
+    first_bytes
         .iter()
         .fold(0, |hash, byte| hash << 8 | u32::from(*byte))
 }
@@ -316,7 +316,7 @@ mod tests {
         }
     }
 
-    /// Compares with results of the stock client. In each column, the queues are all those that any member got.
+    /// Each row of the golden file has the queues that the stock client assigns to one member.
     #[test]
     fn results_are_those_of_the_stock_client() {
         let path = concat!(
@@ -343,11 +343,11 @@ mod tests {
                 .collect()
         };
         for row in &rows {
-            let [name, count, member_ids, client_id, expected] = &row[..] else {
+            let [strategy_name, queue_count, member_ids, client_id, expected] = &row[..] else {
                 panic!("{row:?}")
             };
-            let all = golden_queues(count.as_u64().unwrap() as usize);
-            let got = strategy(name.as_str().unwrap())
+            let all = golden_queues(queue_count.as_u64().unwrap() as usize);
+            let got = strategy(strategy_name.as_str().unwrap())
                 .allocate(client_id.as_str().unwrap(), &all, &texts(member_ids))
                 .unwrap();
             let got: Vec<_> = got
@@ -358,8 +358,8 @@ mod tests {
         }
     }
 
-    /// The queues for which the golden values were computed: topic `T`, alternating between two brokers, the second
-    /// one first.
+    /// The queues for which the golden values were computed: topic `T`, alternating between `broker-b` and
+    /// `broker-a`.
     fn golden_queues(count: usize) -> Vec<MessageQueue> {
         let broker = |n: usize| {
             if n.is_multiple_of(2) {
@@ -429,9 +429,9 @@ mod tests {
         fn every_queue_has_one_owner(
             count in 1usize..60,
             members in proptest::collection::btree_set("[abc][a-z0-9]{0,5}", 1..12),
-            which in 0usize..6,
-            turn in 0usize..60,
-            twice in any::<bool>(),
+            strategy_index in 0usize..6,
+            rotation in 0usize..60,
+            lists_first_twice in any::<bool>(),
         ) {
             // Brokers in the rooms `a`, `b` and `c`. Their names work both for machine rooms (`a@1`) and by their
             // first letter.
@@ -440,12 +440,12 @@ mod tests {
                 .collect();
             let ids: Vec<String> = members.into_iter().collect();
             let mut listed = ids.clone();
-            if twice {
+            if lists_first_twice {
                 listed.extend(ids.first().cloned());
             }
             let mut owned = Vec::new();
-            for (at, client_id) in ids.iter().enumerate() {
-                let strategy = match which {
+            for (member_index, client_id) in ids.iter().enumerate() {
+                let strategy = match strategy_index {
                     0 => Allocation::Average,
                     1 => Allocation::AverageByCircle,
                     2 => Allocation::ConsistentHash { virtual_nodes: 10 },
@@ -455,12 +455,12 @@ mod tests {
                         rooms: Arc::new(FirstLetter),
                     },
                     // Each member gets a fixed part.
-                    _ => Allocation::Fixed(all.iter().skip(at).step_by(ids.len()).cloned().collect()),
+                    _ => Allocation::Fixed(all.iter().skip(member_index).step_by(ids.len()).cloned().collect()),
                 };
                 let (mut queues, mut ids) = (all.clone(), listed.clone());
-                queues.rotate_left(turn % count);
-                let by = turn % ids.len();
-                ids.rotate_left(by);
+                queues.rotate_left(rotation % count);
+                let id_rotation = rotation % ids.len();
+                ids.rotate_left(id_rotation);
                 owned.extend(strategy.allocate(client_id, &queues, &ids).unwrap());
             }
             owned.sort();

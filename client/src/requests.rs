@@ -28,7 +28,7 @@ pub(crate) struct BrokerRequests {
 }
 
 impl BrokerRequests {
-    /// Needed because the `Core` is created after this handler.
+    /// The `Core` is created after this handler, so it cannot be passed at construction.
     pub(crate) fn set_core(&self, core: &Arc<Core>) {
         let _ = self.core.set(Arc::downgrade(core));
     }
@@ -225,9 +225,9 @@ fn handle_reply(core: &Arc<Core>, command: &Command) -> Result<(), String> {
         tracing::debug!(%correlation, "nobody waits for this reply any more");
         return Ok(());
     };
-    // A `Delivery` needs a stored record, so encode one from the reply's header, with zeros for the offsets. Java
-    // prints addresses with a leading `/`.
+    // A `Delivery` needs a stored record, so encode one from the reply's header, with zeros for the offsets.
     let unspecified = SocketAddr::from(([0, 0, 0, 0], 0));
+    // Java prints addresses with a leading `/`.
     let host = |text: &str| text.trim_start_matches('/').parse().unwrap_or(unspecified);
     let record = RecordFields {
         topic: header.topic,
@@ -249,7 +249,10 @@ fn handle_reply(core: &Arc<Core>, command: &Command) -> Result<(), String> {
     };
     let record: Bytes = record.encode().map_err(|error| error.to_string())?;
     let view = MessageView::parse(record).map_err(|error| error.to_string())?;
-    let reply = Delivery::new(&core.settings, view, None, 0, 0).map_err(|error| error.to_string());
+    // The reply's queue is unknown, and so are that queue's bounds.
+    let (queue, min_offset, max_offset) = (None, 0, 0);
+    let reply = Delivery::new(&core.settings, view, queue, min_offset, max_offset)
+        .map_err(|error| error.to_string());
     // A decoding error goes both to the waiting caller and to the broker.
     let decode_result = reply.as_ref().map(drop).map_err(String::clone);
     // The caller may have stopped waiting.

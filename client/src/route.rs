@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use minimq_protocol::body::{MessageQueue, TopicRouteData};
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::perm;
 
 use crate::random;
@@ -61,7 +62,7 @@ impl Route {
 
     pub(crate) fn has_master(&self, broker_name: &str) -> bool {
         self.broker(broker_name)
-            .is_some_and(|addrs| addrs.contains_key(&0))
+            .is_some_and(|addrs| addrs.contains_key(&MASTER_ID))
     }
 
     /// The master of a random broker set, or a slave if that set has no master.
@@ -89,8 +90,8 @@ impl Route {
             .map_or(&[], Vec::as_slice)
     }
 
-    /// The provisional route of `topic`, with up to `queues` queues at each broker. `self` is the route of the template
-    /// topic.
+    /// The provisional route of `topic`, with up to `queues` queues at each broker. `self` is the route of
+    /// `AUTO_CREATE_TOPIC`, the template from which brokers create topics.
     pub(crate) fn for_new_topic(&self, topic: &str, queues: i32) -> Self {
         let mut data = self.data.clone();
         for queue_data in &mut data.queue_datas {
@@ -103,7 +104,7 @@ impl Route {
 }
 
 pub(crate) fn any_address(addrs: &BTreeMap<i64, String>) -> Option<&str> {
-    let master = addrs.get(&0);
+    let master = addrs.get(&MASTER_ID);
     master
         .or_else(|| addrs.values().nth(random::below(addrs.len())))
         .map(String::as_str)
@@ -115,14 +116,14 @@ pub(crate) fn address_to_read(addrs: &BTreeMap<i64, String>, id: i64) -> Option<
     let found = addrs
         .get_key_value(&id)
         .or_else(|| {
-            if id == 0 {
+            if id == MASTER_ID {
                 None
             } else {
                 addrs.get_key_value(&(id + 1))
             }
         })
         .or_else(|| addrs.iter().next());
-    found.map(|(id, addr)| (addr.as_str(), *id != 0))
+    found.map(|(id, addr)| (addr.as_str(), *id != MASTER_ID))
 }
 
 fn writable_queues(topic: &str, data: &TopicRouteData) -> Vec<MessageQueue> {
@@ -136,7 +137,8 @@ fn writable_queues(topic: &str, data: &TopicRouteData) -> Vec<MessageQueue> {
     }
     for queue_data in &data.queue_datas {
         let has_master = data.broker_datas.iter().any(|broker| {
-            broker.broker_name == queue_data.broker_name && broker.broker_addrs.contains_key(&0)
+            broker.broker_name == queue_data.broker_name
+                && broker.broker_addrs.contains_key(&MASTER_ID)
         });
         if perm::is_writable(queue_data.perm) && has_master {
             push_queues(
@@ -173,6 +175,8 @@ mod tests {
     use super::*;
     use minimq_protocol::body::{BrokerData, QueueData};
 
+    const READ_WRITE: i32 = perm::READ | perm::WRITE;
+
     fn queues(broker: &str, perm: i32, read: i32, write: i32) -> QueueData {
         QueueData {
             broker_name: broker.into(),
@@ -202,10 +206,10 @@ mod tests {
     fn only_writable_brokers_with_a_master_are_sent_to_in_order_of_their_names() {
         let data = TopicRouteData {
             queue_datas: vec![
-                queues("b", 6, 1, 2),
-                queues("a", 6, 1, 1),
-                queues("c", 4, 2, 2),
-                queues("d", 6, 1, 1),
+                queues("b", READ_WRITE, 1, 2),
+                queues("a", READ_WRITE, 1, 1),
+                queues("c", perm::READ, 2, 2),
+                queues("d", READ_WRITE, 1, 1),
             ],
             broker_datas: vec![
                 broker("b", &[0]),

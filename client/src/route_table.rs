@@ -1,5 +1,6 @@
 //! [`RouteTable`]: the client's cache of topic routes, and of the broker addresses in them.
 
+use minimq_protocol::internal::MASTER_ID;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -55,14 +56,19 @@ impl RouteTable {
     }
 
     pub(crate) fn master(&self, broker_name: &str) -> Option<String> {
-        self.brokers.read().get(broker_name)?.get(&0).cloned()
+        self.brokers
+            .read()
+            .get(broker_name)?
+            .get(&MASTER_ID)
+            .cloned()
     }
 
     /// All addresses, each with whether it is a slave.
     pub(crate) fn addresses(&self) -> Vec<(String, bool)> {
         let brokers = self.brokers.read();
         let all = brokers.values().flatten();
-        all.map(|(id, addr)| (addr.clone(), *id != 0)).collect()
+        all.map(|(id, addr)| (addr.clone(), *id != MASTER_ID))
+            .collect()
     }
 
     pub(crate) fn forget(&self, topic: &str) {
@@ -101,8 +107,9 @@ impl RouteTable {
 
     fn record_lost_masters(&self, topic: &str, before: &Route, current: &Route) {
         let mut lost = self.lost.entry(topic.into()).or_default();
+        // Add all masters of the old route, and then keep only those that the current route lacks.
         let brokers = before.data.broker_datas.iter();
-        let masters = brokers.filter(|broker| broker.broker_addrs.contains_key(&0));
+        let masters = brokers.filter(|broker| broker.broker_addrs.contains_key(&MASTER_ID));
         lost.extend(masters.map(|broker| (broker.broker_name.clone(), Instant::now())));
         lost.retain(|broker, since| {
             !current.has_master(broker) && since.elapsed() < LOST_MASTER_EXPIRY
@@ -156,7 +163,7 @@ mod tests {
     use super::*;
     use minimq_protocol::body::{BrokerData, TopicRouteData};
 
-    /// A route with these brokers, each with one id.
+    /// A route with these broker sets, each with one member of the given broker id. 0 is the master.
     fn route(brokers: &[(&str, i64)]) -> Arc<Route> {
         let broker = |(name, id): &(&str, i64)| BrokerData {
             broker_name: (*name).to_owned(),
@@ -174,7 +181,8 @@ mod tests {
     async fn a_master_is_missed_until_it_is_back_or_a_day_has_passed() {
         let table = RouteTable::default();
         let lost_after = |brokers: &[(&str, i64)]| {
-            table.put("t", route(brokers), false);
+            let provisional = false;
+            table.put("t", route(brokers), provisional);
             table.lost_masters("t").join(" ")
         };
         assert_eq!(lost_after(&[("a", 0), ("b", 0), ("c", 0)]), "");
@@ -187,7 +195,7 @@ mod tests {
     #[test]
     fn routes_that_come_at_the_same_time_leave_all_their_brokers_known() {
         let table = RouteTable::default();
-        let both = std::sync::Barrier::new(2);
+        let barrier = std::sync::Barrier::new(2);
         let put_many = |side: &str| {
             let mut lost = Vec::new();
             for round in 0..500 {
@@ -201,9 +209,10 @@ mod tests {
                     ..TopicRouteData::default()
                 };
                 let route = Route::new(&name, data).into();
-                both.wait();
-                table.put(&name, route, false);
-                both.wait();
+                let provisional = false;
+                barrier.wait();
+                table.put(&name, route, provisional);
+                barrier.wait();
                 if table.broker(&name).is_none() {
                     lost.push(name);
                 }

@@ -20,6 +20,7 @@ pub(crate) struct Settings {
     /// The URL that returns the list of name servers. It is polled every `endpoint_period`.
     pub(crate) endpoint: Option<String>,
     pub(crate) endpoint_period: Duration,
+    /// Where broadcast consumers keep their offsets.
     pub(crate) offset_dir: PathBuf,
     /// Maximum size in bytes of a body after decompression.
     pub(crate) max_plain_body: usize,

@@ -144,12 +144,12 @@ fn parse(parent: &str, state: &str) -> Option<SpanContext> {
     // Version `ff` is invalid. Version `00` has exactly four parts, and later versions may have more.
     let is_valid_for_version = version != "ff" && (version != "00" || parts.next().is_none());
     let flags = TraceFlags::new(u8::from_str_radix(flags, 16).ok()?);
+    let is_remote = true;
     let context = SpanContext::new(
         TraceId::from_hex(trace).ok()?,
         SpanId::from_hex(span).ok()?,
         flags,
-        // The span is remote.
-        true,
+        is_remote,
         state.parse().unwrap_or_default(),
     );
     (is_valid_for_version && context.is_valid()).then_some(context)

@@ -16,7 +16,7 @@ use crate::producer::is_master_change;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Rounds up, so that no message is delivered early.
+/// The time in whole milliseconds, rounded up so that no message is delivered early.
 pub(crate) fn ms_text(time: Duration) -> String {
     time.as_nanos().div_ceil(1_000_000).to_string()
 }
@@ -24,7 +24,7 @@ pub(crate) fn ms_text(time: Duration) -> String {
 impl Core {
     /// A positive result is cached only for the current connection, because another broker may take over the address.
     pub(crate) async fn require_timer_support(&self, addr: &str, topic: &str) -> Result<()> {
-        let connection = || {
+        let connection_id = || {
             self.remoting
                 .connection(addr)
                 .map(|connection| connection.id())
@@ -32,7 +32,7 @@ impl Core {
         if self
             .timer_support
             .get(addr)
-            .is_some_and(|known| Some(*known) == connection())
+            .is_some_and(|checked_id| Some(*checked_id) == connection_id())
         {
             return Ok(());
         }
@@ -53,8 +53,8 @@ impl Core {
                 ),
             });
         }
-        if let Some(connection) = connection() {
-            self.timer_support.insert(addr.to_owned(), connection);
+        if let Some(id) = connection_id() {
+            self.timer_support.insert(addr.to_owned(), id);
         }
         Ok(())
     }
@@ -92,7 +92,8 @@ impl Core {
                             || matches!(error, Error::Call(_) | Error::BrokerNotFound { .. })) =>
                 {
                     tokio::time::sleep(RETRY_BACKOFF).await;
-                    let refresh = self.refresh_route(&topic, RETRY_BACKOFF * 5);
+                    let max_route_age = RETRY_BACKOFF * 5;
+                    let refresh = self.refresh_route(&topic, max_route_age);
                     let _ = timeout_at(deadline, refresh).await;
                 }
                 result => return result.map_err(|error| effects.wrap_error(error)),

@@ -28,7 +28,7 @@ const MAX_KEYS_BYTES: usize = 24_000;
 /// How long a record waits for others to share its message.
 const LINGER: Duration = Duration::from_millis(500);
 const MAX_MESSAGE_BYTES: usize = 128_000;
-const TIMEOUT: Duration = Duration::from_secs(5);
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) const FIELD_SEPARATOR: char = '\u{1}';
 pub(crate) const RECORD_SEPARATOR: char = '\u{2}';
@@ -79,19 +79,17 @@ impl Tracer {
             topic.to_owned()
         };
         name::check_topic(&core.add_namespace(&topic))?;
-        let (kind, tracer_id) = (
-            match kind {
-                TraceKind::Produce => "PRODUCE",
-                TraceKind::Consume => "CONSUME",
-            },
-            NEXT_TRACER_ID.fetch_add(1, Ordering::Relaxed),
-        );
+        let kind = match kind {
+            TraceKind::Produce => "PRODUCE",
+            TraceKind::Consume => "CONSUME",
+        };
+        let tracer_id = NEXT_TRACER_ID.fetch_add(1, Ordering::Relaxed);
         let plain_group = core.strip_namespace(group).replace('%', "-");
         let producer = ProducerBuilder::new(
             core.clone(),
             format!("{TRACE_GROUP_PREFIX}{plain_group}-{kind}-{tracer_id}"),
         )
-        .timeout(TIMEOUT)
+        .timeout(SEND_TIMEOUT)
         .max_message_size(MAX_MESSAGE_BYTES)
         .build_with_tracer(None)?;
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
@@ -143,7 +141,7 @@ fn or_null(text: Option<&str>) -> &str {
     text.unwrap_or("null")
 }
 
-/// The keys under which a trace can be found.
+/// The keys under which a trace can be found. `ids` is one message id, or the comma-separated ids of a batch.
 fn keys_of(ids: &str, properties: Properties<'_>) -> Vec<String> {
     let keys = properties.get(property::KEYS).unwrap_or_default();
     let all = ids.split(',').chain(keys.split(' '));
@@ -166,7 +164,8 @@ impl SendHook for Tracer {
         let topic = self.strip_namespace(&sending.queue.topic);
         // As in RocketMQ's clients, failed sends are not traced.
         let Ok(receipt) = sent.result else { return };
-        if !sent.traced || topic == self.topic {
+        let broker_allows_tracing = sent.traced;
+        if !broker_allows_tracing || topic == self.topic {
             return;
         }
         let elapsed_ms = sent.elapsed.as_millis();
@@ -220,6 +219,7 @@ impl SendHook for Tracer {
                 &2,
                 &or_null(end.transaction_id),
                 &state,
+                // Whether this answers a broker's transaction check.
                 &end.checked,
             ],
         );
@@ -282,9 +282,9 @@ impl ConsumeHook for Tracer {
     fn after(&self, consuming: &Consuming<'_>, end: HandlerEnd, elapsed: Duration) {
         let (now, group) = (now_ms(), self.strip_namespace(consuming.group));
         let count = u128::try_from(consuming.deliveries.len()).unwrap_or(1);
-        let elapsed_ms = elapsed.as_millis() / count.max(1);
-        // `kind` is the ordinal of RocketMQ's `ConsumeReturnType`.
-        let (success, kind) = match end {
+        let ms_per_message = elapsed.as_millis() / count.max(1);
+        // `return_type` is the ordinal of RocketMQ's `ConsumeReturnType`.
+        let (success, return_type) = match end {
             HandlerEnd::Done => (true, 0),
             HandlerEnd::TimedOut => (false, 1),
             HandlerEnd::Panicked => (false, 2),
@@ -297,10 +297,10 @@ impl ConsumeHook for Tracer {
                     &"SubAfter",
                     &consuming.id,
                     &id,
-                    &elapsed_ms,
+                    &ms_per_message,
                     &success,
                     &keys,
-                    &kind,
+                    &return_type,
                     &now,
                     &group,
                 ],

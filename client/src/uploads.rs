@@ -37,7 +37,8 @@ impl Core {
                 .or_insert_with(|| self.start_upload(upload, addr));
         }
         fan_out::wait(requests.values().cloned().collect(), UPLOAD_TIMEOUT).await;
-        let refusal_of = |addr| {
+        // `peek` gives `None` for an upload that has not ended.
+        let permanent_refusal_of = |addr| {
             requests
                 .get(addr)?
                 .peek()?
@@ -47,8 +48,12 @@ impl Core {
         };
         let refusal = servers_by_broker
             .values()
-            .filter(|servers| servers.iter().all(|addr| refusal_of(addr).is_some()))
-            .find_map(|servers| refusal_of(servers.first()?));
+            .filter(|servers| {
+                servers
+                    .iter()
+                    .all(|addr| permanent_refusal_of(addr).is_some())
+            })
+            .find_map(|servers| permanent_refusal_of(servers.first()?));
         refusal.map_or(Ok(()), Err)
     }
 

@@ -35,11 +35,11 @@ impl Value for AccessAddress {
 
     fn parse(text: &str, _: Reading) -> Result<Self, String> {
         let text = text.trim();
-        // Clients cannot dial a wildcard such as `0.0.0.0`.
         let is_address = text
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || ".-_:[]".contains(c))
             && crate::names::parse_list(text).is_ok_and(|list| list.len() == 1)
+            // Clients cannot dial a wildcard such as `0.0.0.0`.
             && !text
                 .parse()
                 .is_ok_and(|address: SocketAddr| address.ip().is_unspecified());

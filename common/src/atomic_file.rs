@@ -183,7 +183,8 @@ fn write(path: &Path, content: &[u8], new_mode: u32) -> Result<(), AtomicFileErr
         .map_or(new_mode, |meta| meta.mode() & 0o7777);
 
     let temporary = with_suffix(&target, ".tmp");
-    if let Err(error) = write_temporary(&temporary, content, mode, old_metadata.is_some()) {
+    let exact_mode = old_metadata.is_some();
+    if let Err(error) = write_temporary(&temporary, content, mode, exact_mode) {
         // A partly written file would only waste space on a full disk.
         let _ = fs::remove_file(&temporary);
         // The folder of a bind-mounted file may be read-only while the file itself is writable.
@@ -310,13 +311,13 @@ mod tests {
     use std::os::unix::fs::symlink;
     use tempfile::{TempDir, tempdir};
 
-    fn folder() -> (TempDir, PathBuf) {
+    fn folder_and_path() -> (TempDir, PathBuf) {
         let folder = tempdir().unwrap();
         let path = folder.path().join("state").join("topics.json");
         (folder, path)
     }
 
-    fn whole(content: &[u8]) -> Result<String, String> {
+    fn parse_braced(content: &[u8]) -> Result<String, String> {
         let text = String::from_utf8_lossy(content).into_owned();
         if text.starts_with('{') && text.ends_with('}') {
             Ok(text)
@@ -326,10 +327,10 @@ mod tests {
     }
 
     fn read(path: &Path) -> Read<String> {
-        read_with_fallback(path, whole).unwrap().unwrap()
+        read_with_fallback(path, parse_braced).unwrap().unwrap()
     }
 
-    fn names(path: &Path) -> Vec<String> {
+    fn sibling_names(path: &Path) -> Vec<String> {
         let mut names: Vec<String> = fs::read_dir(path.parent().unwrap())
             .unwrap()
             .map(|e| e.unwrap().file_name().into_string().unwrap())
@@ -340,14 +341,14 @@ mod tests {
 
     #[test]
     fn each_write_keeps_the_content_before_it_as_backup() {
-        let (_folder, path) = folder();
+        let (_folder, path) = folder_and_path();
         write_with_backup(&path, b"{1}").unwrap();
-        assert_eq!(names(&path), ["topics.json"]);
+        assert_eq!(sibling_names(&path), ["topics.json"]);
         write_with_backup(&path, b"{2}").unwrap();
         write_with_backup(&path, b"{3}").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"{3}");
         assert_eq!(fs::read(backup_path(&path)).unwrap(), b"{2}");
-        assert_eq!(names(&path), ["topics.json", "topics.json.bak"]);
+        assert_eq!(sibling_names(&path), ["topics.json", "topics.json.bak"]);
         assert_eq!(
             read(&path),
             Read {
@@ -359,7 +360,7 @@ mod tests {
 
     #[test]
     fn a_file_edited_on_windows_is_no_broken_one() {
-        let (_folder, path) = folder();
+        let (_folder, path) = folder_and_path();
         write_with_backup(&path, b"{1}").unwrap();
         write_with_backup(&path, "\u{feff}{2}".as_bytes()).unwrap();
         assert_eq!(read(&path).value, "{2}");
@@ -367,41 +368,41 @@ mod tests {
 
     #[test]
     fn a_check_says_what_reading_would_and_moves_nothing() {
-        let (_folder, path) = folder();
-        check(&path, whole).unwrap();
+        let (_folder, path) = folder_and_path();
+        check(&path, parse_braced).unwrap();
         write_with_backup(&path, b"{1}").unwrap();
         write_with_backup(&path, b"{2").unwrap();
-        check(&path, whole).unwrap();
-        assert_eq!(names(&path), ["topics.json", "topics.json.bak"]);
+        check(&path, parse_braced).unwrap();
+        assert_eq!(sibling_names(&path), ["topics.json", "topics.json.bak"]);
         fs::write(backup_path(&path), b"{1").unwrap();
         assert!(matches!(
-            check(&path, whole),
+            check(&path, parse_braced),
             Err(AtomicFileError::Damaged { .. })
         ));
     }
 
     #[test]
     fn nothing_written_yet_is_not_an_error() {
-        let (_folder, path) = folder();
-        assert_eq!(read_with_fallback(&path, whole).unwrap(), None);
+        let (_folder, path) = folder_and_path();
+        assert_eq!(read_with_fallback(&path, parse_braced).unwrap(), None);
         write_with_backup(&path, b"").unwrap();
-        assert_eq!(read_with_fallback(&path, whole).unwrap(), None);
+        assert_eq!(read_with_fallback(&path, parse_braced).unwrap(), None);
     }
 
     #[test]
     fn a_crash_while_the_temporary_file_is_written_changes_nothing() {
-        let (_folder, path) = folder();
+        let (_folder, path) = folder_and_path();
         write_with_backup(&path, b"{1}").unwrap();
         fs::write(with_suffix(&path, ".tmp"), b"{2").unwrap();
         assert_eq!(read(&path).value, "{1}");
         write_with_backup(&path, b"{3}").unwrap();
         assert_eq!(read(&path).value, "{3}");
-        assert_eq!(names(&path), ["topics.json", "topics.json.bak"]);
+        assert_eq!(sibling_names(&path), ["topics.json", "topics.json.bak"]);
     }
 
     #[test]
     fn a_crash_between_backup_and_rename_leaves_the_old_content() {
-        let (_folder, path) = folder();
+        let (_folder, path) = folder_and_path();
         write_with_backup(&path, b"{1}").unwrap();
         fs::hard_link(&path, backup_path(&path)).unwrap();
         fs::hard_link(&path, with_suffix(&path, ".bak.tmp")).unwrap();
@@ -410,12 +411,12 @@ mod tests {
         write_with_backup(&path, b"{3}").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"{3}");
         assert_eq!(fs::read(backup_path(&path)).unwrap(), b"{1}");
-        assert_eq!(names(&path), ["topics.json", "topics.json.bak"]);
+        assert_eq!(sibling_names(&path), ["topics.json", "topics.json.bak"]);
     }
 
     #[test]
     fn a_missing_or_empty_file_is_read_from_its_backup() {
-        let (_folder, path) = folder();
+        let (_folder, path) = folder_and_path();
         write_with_backup(&path, b"{1}").unwrap();
         write_with_backup(&path, b"{2}").unwrap();
         fs::remove_file(&path).unwrap();
@@ -433,7 +434,7 @@ mod tests {
 
     #[test]
     fn a_torn_file_is_moved_aside_and_never_replaces_the_good_backup() {
-        let (_folder, path) = folder();
+        let (_folder, path) = folder_and_path();
         write_with_backup(&path, b"{1}").unwrap();
         write_with_backup(&path, b"{2}").unwrap();
         fs::write(&path, b"{2").unwrap();
@@ -444,7 +445,10 @@ mod tests {
                 origin: Origin::Backup("not whole: {2".into())
             }
         );
-        assert_eq!(names(&path), ["topics.json.bak", "topics.json.broken"]);
+        assert_eq!(
+            sibling_names(&path),
+            ["topics.json.bak", "topics.json.broken"]
+        );
         write_with_backup(&path, b"{3}").unwrap();
         assert_eq!(fs::read(backup_path(&path)).unwrap(), b"{1}");
         assert_eq!(read(&path).value, "{3}");
@@ -452,15 +456,19 @@ mod tests {
 
     #[test]
     fn two_damaged_files_are_an_error_that_names_both() {
-        let (_folder, path) = folder();
+        let (_folder, path) = folder_and_path();
         write_with_backup(&path, b"{1").unwrap();
-        let message = read_with_fallback(&path, whole).unwrap_err().to_string();
+        let message = read_with_fallback(&path, parse_braced)
+            .unwrap_err()
+            .to_string();
         assert!(
             message.contains("topics.json cannot be read (not whole: {1)"),
             "{message}"
         );
         fs::write(backup_path(&path), b"{0").unwrap();
-        let message = read_with_fallback(&path, whole).unwrap_err().to_string();
+        let message = read_with_fallback(&path, parse_braced)
+            .unwrap_err()
+            .to_string();
         assert!(
             message.contains("topics.json.bak neither (not whole: {0)"),
             "{message}"
@@ -470,7 +478,7 @@ mod tests {
 
     #[test]
     fn modes_stay_and_private_files_start_private() {
-        let (_folder, path) = folder();
+        let (_folder, path) = folder_and_path();
         write_private_with_backup(&path, b"{1}").unwrap();
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
         fs::set_permissions(&path, fs::Permissions::from_mode(0o666)).unwrap();
@@ -480,7 +488,7 @@ mod tests {
 
     #[test]
     fn a_symbolic_link_stays_one() {
-        let (folder, path) = folder();
+        let (folder, path) = folder_and_path();
         write_with_backup(&path, b"{1}").unwrap();
         let link = folder.path().join("link.json");
         symlink(&path, &link).unwrap();
@@ -491,7 +499,7 @@ mod tests {
 
     #[test]
     fn errors_name_step_and_path() {
-        let (folder, _) = folder();
+        let (folder, _) = folder_and_path();
         let blocked = folder.path().join("file");
         fs::write(&blocked, b"x").unwrap();
         let message = write_with_backup(&blocked.join("topics.json"), b"{}")
@@ -505,7 +513,7 @@ mod tests {
 
     #[test]
     fn writers_of_one_file_do_not_mix() {
-        let (_folder, path) = folder();
+        let (_folder, path) = folder_and_path();
         std::thread::scope(|scope| {
             for n in 0..4 {
                 let path = &path;
@@ -520,8 +528,9 @@ mod tests {
                 });
             }
         });
+        // Each file holds the content of one writer: 5000 copies of its digit, in braces.
         for file in [path.clone(), backup_path(&path)] {
-            let text = whole(&fs::read(file).unwrap()).unwrap();
+            let text = parse_braced(&fs::read(file).unwrap()).unwrap();
             assert_eq!(text.len(), 5002);
             assert_eq!(
                 text[1..5001]

@@ -49,8 +49,8 @@ mod tests {
     fn only_what_a_terminal_obeys_is_escaped() {
         let plain = "订单\tC:\\new \"ü\"";
         assert_eq!(escape_line(plain), plain);
-        let obeyed = "\x1b[2J\r\n\x7f\u{9b}\u{202e}";
-        assert_eq!(escape_line(obeyed), r"\u001b[2J\r\n\u007f\u009b\u202e");
+        let controls = "\x1b[2J\r\n\x7f\u{9b}\u{202e}";
+        assert_eq!(escape_line(controls), r"\u001b[2J\r\n\u007f\u009b\u202e");
         assert_eq!(escape_lines("a\r\nb"), "a\\r\nb");
     }
 }

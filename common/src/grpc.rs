@@ -100,10 +100,10 @@ pub struct ProxyOptions {
 /// Rewrites RocketMQ's two-letter options (`-pc`, `-pm`, `-bc`) as long options, each with its value as a separate
 /// argument. clap would parse `-pc` as `-p -c`.
 pub fn with_long_options(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
-    let mut words = Vec::new();
+    let mut rewritten = Vec::new();
     for argument in arguments {
-        let mut parts = argument.to_str().unwrap_or_default().splitn(2, '=');
-        let long = match parts
+        let mut name_and_value = argument.to_str().unwrap_or_default().splitn(2, '=');
+        let long = match name_and_value
             .next()
             .and_then(|name| name.strip_prefix('-'))
             .map(|name| name.trim_start_matches('-'))
@@ -112,12 +112,12 @@ pub fn with_long_options(arguments: impl IntoIterator<Item = OsString>) -> Vec<O
             Some("pm" | "proxyMode") => "--proxyMode",
             Some("bc" | "brokerConfigPath") => "--brokerConfigPath",
             _ => {
-                words.push(argument);
+                rewritten.push(argument);
                 continue;
             }
         };
-        words.push(long.into());
-        words.extend(parts.map(OsString::from));
+        rewritten.push(long.into());
+        rewritten.extend(name_and_value.map(OsString::from));
     }
-    words
+    rewritten
 }

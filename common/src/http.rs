@@ -57,7 +57,7 @@ impl Request {
     fn from_head(head: &httparse::Request<'_, '_>) -> Self {
         let target = head.path.unwrap_or_default();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let text = |header: &httparse::Header<'_>| {
+        let name_and_value = |header: &httparse::Header<'_>| {
             let value = String::from_utf8_lossy(header.value).into_owned();
             (header.name.to_owned(), value)
         };
@@ -66,7 +66,7 @@ impl Request {
             path: path.to_owned(),
             query: query.to_owned(),
             body: Vec::new(),
-            headers: head.headers.iter().map(text).collect(),
+            headers: head.headers.iter().map(name_and_value).collect(),
         }
     }
 
@@ -211,9 +211,9 @@ impl HttpAcceptor {
         A: FnOnce(Request) -> F,
     {
         let (tls, eviction) = (self.tls.clone(), self.awaiting_request.add());
-        // The acceptor evicts this connection by cancelling the token, which ends the future below. It holds the token
-        // weakly, so it can evict only while `eviction` lives. `cancellation` is a clone of the token and not of its
-        // `Arc`, so it does not keep the connection evictable.
+        // The acceptor evicts this connection by cancelling the token, which ends the future below. The acceptor holds
+        // the token weakly, so it can evict only while `eviction` lives. `cancellation` is a clone of the token and not
+        // of its `Arc`, so it does not keep the connection evictable.
         let cancellation = (*eviction).clone();
         let exchange = async move {
             let stream = match tls {
@@ -313,7 +313,9 @@ async fn read_request(
         let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let mut parsed = httparse::Request::new(&mut headers);
         match parsed.parse(&bytes) {
-            Ok(httparse::Status::Complete(head)) => break (Request::from_head(&parsed), head),
+            Ok(httparse::Status::Complete(head_len)) => {
+                break (Request::from_head(&parsed), head_len);
+            }
             Ok(httparse::Status::Partial) if bytes.len() < MAX_HEAD => {}
             Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
                 let text = format!("at most {MAX_HEAD} bytes and {MAX_HEADERS} headers are read\n");
@@ -358,7 +360,7 @@ mod tests {
             .await
             .unwrap();
         let (stream, _) = listener.accept().await.unwrap();
-        let told = |request: Request| async move {
+        let echo = |request: Request| async move {
             let body = String::from_utf8_lossy(&request.body).into_owned();
             let text = format!(
                 "{} {} {} {body}",
@@ -366,15 +368,16 @@ mod tests {
             );
             Response::text("200 OK", text)
         };
-        let served = exchange(stream, 10, told);
-        let asked = async {
+        let max_body = 10;
+        let server_side = exchange(stream, max_body, echo);
+        let client_side = async {
             client.write_all(sent).await.unwrap();
             let mut answer = String::new();
             client.read_to_string(&mut answer).await.unwrap();
             drop(client);
             answer
         };
-        let (served, answer) = tokio::join!(served, asked);
+        let (served, answer) = tokio::join!(server_side, client_side);
         served.unwrap();
         answer
     }
@@ -387,6 +390,7 @@ mod tests {
         let post = answer(b"POST /a HTTP/1.1\r\ncontent-length: 3\r\n\r\nx=1 and more").await;
         assert!(post.ends_with("POST /a  x=1"), "{post}");
         let head = answer(b"HEAD / HTTP/1.1\r\n\r\n").await;
+        // The length is that of the omitted body, "HEAD /  ".
         assert!(
             head.contains("Content-Length: 8\r\n") && head.ends_with("\r\n\r\n"),
             "{head}"
@@ -395,15 +399,15 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_wrong_or_too_long_is_refused_with_the_reason() {
-        let long = [b"GET / HTTP/1.1\r\nA: ".as_slice(), &[b'a'; MAX_HEAD]].concat();
-        let many = format!(
+        let long_head = [b"GET / HTTP/1.1\r\nA: ".as_slice(), &[b'a'; MAX_HEAD]].concat();
+        let many_headers = format!(
             "GET / HTTP/1.1\r\n{}\r\n",
             "A: a\r\n".repeat(MAX_HEADERS + 1)
         );
         for (sent, status) in [
             (b"\x00\x00\x01".as_slice(), "400 "),
-            (&long, "431 "),
-            (many.as_bytes(), "431 "),
+            (&long_head, "431 "),
+            (many_headers.as_bytes(), "431 "),
             (
                 b"POST / HTTP/1.1\r\nContent-Length: 11\r\n\r\n12345678901",
                 "413 ",

@@ -23,10 +23,10 @@ pub struct OpenFiles {
 /// The system refused. The old limit stays in force.
 pub fn raise_open_files() -> io::Result<OpenFiles> {
     let before = getrlimit(Resource::Nofile);
-    let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, ..before });
-    raise(before.maximum).or_else(|error| {
+    let set_soft_limit = |current| setrlimit(Resource::Nofile, Rlimit { current, ..before });
+    set_soft_limit(before.maximum).or_else(|error| {
         match before.current.is_some_and(|current| current < OPEN_MAX) {
-            true => raise(Some(OPEN_MAX)),
+            true => set_soft_limit(Some(OPEN_MAX)),
             false => Err(error),
         }
     })?;

@@ -210,7 +210,7 @@ pub fn build(
     let filter =
         build_filter(&config.level).map_err(|_| LoggingError::Filter(config.level.0.clone()))?;
     let (filter, handle) = reload::Layer::new(filter);
-    let lines = match config.format {
+    let output_layer = match config.format {
         LogFormat::Text => fmt::layer()
             .map_fmt_fields(Escaped)
             .with_ansi(colours)
@@ -223,7 +223,9 @@ pub fn build(
             .with_writer(writer)
             .boxed(),
     };
-    let subscriber = tracing_subscriber::registry().with(filter).with(lines);
+    let subscriber = tracing_subscriber::registry()
+        .with(filter)
+        .with(output_layer);
     Ok((
         subscriber,
         Logging {
@@ -372,17 +374,15 @@ mod tests {
             drop(logging);
             let text = fs::read_to_string(folder.path().join("broker.log")).unwrap();
             assert!(!text.trim_end().contains(char::is_control), "{text:?}");
+            // Once in the message, and once in each of the two fields.
             assert_eq!(text.matches(r"\r\nFORGED").count(), 3, "{text:?}");
         }
     }
 
     #[test]
     fn filters_are_checked() {
-        for is_valid in ["info", "WARN", "off", "info,minimq_store=debug", " debug "] {
-            assert!(
-                LogFilter::parse(is_valid, Reading::Start).is_ok(),
-                "{is_valid}"
-            );
+        for valid in ["info", "WARN", "off", "info,minimq_store=debug", " debug "] {
+            assert!(LogFilter::parse(valid, Reading::Start).is_ok(), "{valid}");
         }
         for wrong in [
             "",

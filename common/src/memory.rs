@@ -26,7 +26,8 @@ pub fn at_most(preferred: usize, divisor: u64) -> usize {
 fn cgroup_limit(groups: &str, mounts: &Path) -> Option<u64> {
     let files = groups.lines().filter_map(|line| {
         // A line is `ID:CONTROLLERS:PATH`. The controllers are empty for cgroup v2, and listed for v1.
-        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+        let (_id, after_id) = line.split_once(':')?;
+        let (controllers, group) = after_id.split_once(':')?;
         let group = Path::new(group.trim_start_matches('/'));
         match controllers {
             "" => Some((mounts.to_owned(), group, "memory.max")),

@@ -121,10 +121,11 @@ impl Options {
             let file = std::fs::read(path)
                 .ok()
                 .and_then(|bytes| PropertiesFile::parse(&bytes).ok());
-            if !file.is_some_and(|file| {
+            let sets_a_key = file.is_some_and(|file| {
                 file.entries()
                     .any(|entry| find_key::<T>(entry.key).is_some())
-            }) {
+            });
+            if !sets_a_key {
                 return Err(format!(
                     "{} sets no key of this program: is it the right file? Each line is key=value",
                     path.display()
@@ -150,8 +151,8 @@ impl Options {
 /// # Errors
 /// A message that names the path that cannot be written.
 pub fn check_folder(folder: &Path) -> Result<(), String> {
-    let existing = folder.ancestors().find(|path| path.exists());
-    let existing = existing.unwrap_or(Path::new("."));
+    let nearest_existing = folder.ancestors().find(|path| path.exists());
+    let existing = nearest_existing.unwrap_or(Path::new("."));
     let write_error =
         |path: &Path, error: std::io::Error| format!("cannot write {}: {error}", path.display());
     if !existing.is_dir() {
@@ -258,13 +259,13 @@ pub fn block_on(
 /// Awaits `stop`, a server's shutdown, for at most `drain` plus `SHUTDOWN_GRACE`. `stop` must wait up to `drain` for
 /// in-flight requests, then close the remaining connections by force, and return their number.
 pub async fn close_connections(drain: Duration, stop: impl Future<Output = usize> + Send) {
-    let stop = async {
+    let stop_and_warn = async {
         let cut_off = stop.await;
         if cut_off > 0 {
             tracing::warn!("{cut_off} connections were cut off with open requests");
         }
     };
-    let stages = Stages::new().stage("connections", drain + SHUTDOWN_GRACE, stop);
+    let stages = Stages::new().stage("connections", drain + SHUTDOWN_GRACE, stop_and_warn);
     stages.run().await;
 }
 

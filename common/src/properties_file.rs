@@ -119,8 +119,9 @@ impl PropertiesFile {
         } = &self.lines[last]
             && old != value
         {
+            let ascii_only = true;
             let key_prefix = prefix_len.map_or_else(
-                || escaped_key_prefix(key, true),
+                || escaped_key_prefix(key, ascii_only),
                 |length| raw[..length].to_owned(),
             );
             self.lines[last] = self.new_entry_line(key_prefix, key, value, *line);
@@ -176,14 +177,21 @@ impl PropertiesFile {
                 raw.push_str(newline);
             }
         }
-        let entry = self.new_entry_line(escaped_key_prefix(key, true), key, value, 0);
+        let (ascii_only, no_line_number) = (true, 0);
+        let entry = self.new_entry_line(
+            escaped_key_prefix(key, ascii_only),
+            key,
+            value,
+            no_line_number,
+        );
         self.lines.push(entry);
     }
 
     /// `raw` must hold the escaped key and its separator.
     fn new_entry_line(&self, mut raw: String, key: &str, value: &str, line: usize) -> Line {
         let prefix_len = Some(raw.len());
-        escape_value(&mut raw, value, true);
+        let ascii_only = true;
+        escape_value(&mut raw, value, ascii_only);
         raw.push_str(self.newline());
         Line::Entry {
             raw,
@@ -208,8 +216,9 @@ impl Line {
 /// Appends `key=value` and a newline, as in the answer to `GET_BROKER_CONFIG`. Writes UTF-8, and escapes only what
 /// would otherwise be parsed differently.
 pub fn append_pair(out: &mut String, key: &str, value: &str) {
-    out.push_str(&escaped_key_prefix(key, false));
-    escape_value(out, value, false);
+    let ascii_only = false;
+    out.push_str(&escaped_key_prefix(key, ascii_only));
+    escape_value(out, value, ascii_only);
     out.push('\n');
 }
 
@@ -307,6 +316,7 @@ fn parse_lines(text: &str) -> Result<Vec<Line>, PropertiesError> {
         }
         let indent = content.len() - trimmed.len();
         let mut raw = first_raw.to_owned();
+        // The entry's lines joined into one, without indents and continuation backslashes.
         let mut logical = trimmed.to_owned();
         let mut latest_line = trimmed;
         // How much of `logical` comes from the entry's first line.
@@ -390,7 +400,7 @@ fn unescape(text: &str, line: usize) -> Result<String, PropertiesError> {
                         });
                     };
                     units.push(unit);
-                    chars.nth(3);
+                    chars.nth(3); // Skips the four digits.
                     continue;
                 }
                 Some('t') => '\t',

@@ -1,5 +1,5 @@
-//! Graceful shutdown of a server. SIGTERM, SIGINT or a call requests it; then the server runs its shutdown stages in
-//! order, each with a time limit. A second signal ends the process at once, like a crash.
+//! Graceful shutdown of a server. SIGTERM, SIGINT or [`Shutdown::request`] starts it. The server then runs its shutdown
+//! stages in order, each with a time limit. A second signal ends the process at once, like a crash.
 
 use std::fmt::Display;
 use std::future::Future;
@@ -97,11 +97,9 @@ impl<E: Display> StageOutput for Result<(), E> {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StageEnd {
-    /// In time and without error.
     Done,
-    /// With this error.
     Failed(String),
-    /// It did not end within its time limit and was abandoned.
+    /// The stage did not end within its time limit and was abandoned.
     TimedOut,
 }
 

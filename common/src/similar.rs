@@ -4,10 +4,11 @@
 #[must_use]
 pub fn most_similar<'k>(name: &str, known: impl IntoIterator<Item = &'k str>) -> Option<&'k str> {
     let lower = name.to_lowercase();
+    let max_distance = 1 + name.len() / 6;
     known
         .into_iter()
         .map(|known| (strsim::levenshtein(&lower, &known.to_lowercase()), known))
-        .filter(|(distance, _)| *distance <= 1 + name.len() / 6)
+        .filter(|(distance, _)| *distance <= max_distance)
         .min_by_key(|(distance, _)| *distance)
         .map(|(_, known)| known)
 }

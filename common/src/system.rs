@@ -2,8 +2,8 @@
 //! build uses the fallbacks if the environment variable `PORTABLE_CALLS` is set, so that tests cover them.
 //!
 //! fsync needs no wrapper, because on macOS `File::sync_data` and `File::sync_all` flush the drive's cache
-//! (`F_FULLFSYNC`). `msync` does not, but the store writes and syncs through file handles on macOS, where
-//! [`writes_in_place`] is false.
+//! (`F_FULLFSYNC`). `msync` does not flush it, but the store does not rely on `msync` there: [`writes_in_place`] is
+//! false on macOS, so the store writes and syncs through file handles.
 #![cfg_attr(not(target_os = "linux"), allow(unused_variables))]
 
 use std::fs::File;
@@ -29,10 +29,10 @@ pub fn is_portable() -> bool {
 /// On Linux, makes the enclosing function return the value of the block. The code after the macro is the portable
 /// fallback.
 macro_rules! on_linux {
-    ($way:block) => {
+    ($linux_code:block) => {
         #[cfg(target_os = "linux")]
         if !is_portable() {
-            return $way;
+            return $linux_code;
         }
     };
 }
@@ -118,7 +118,7 @@ pub(crate) fn read_uncached(
         match open(path, flags, Mode::empty())
             .map(|direct| read_aligned(&direct.into(), buffer, offset))
         {
-            Err(_) => Ok(None),
+            Err(_open_error) => Ok(None),
             Ok(Err(error)) if error.kind() == ErrorKind::InvalidInput => Ok(None),
             Ok(read) => read.map(Some),
         }
@@ -135,8 +135,8 @@ fn read_aligned(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize
     let len = (skipped + buffer.len()).next_multiple_of(BLOCK);
     // Allocate one block more than needed, and use the part that starts at an aligned address.
     let mut memory = vec![0_u8; len + BLOCK];
-    let start = memory.as_ptr().addr().wrapping_neg() % BLOCK;
-    let blocks = &mut memory[start..start + len];
+    let aligned_start = memory.as_ptr().addr().wrapping_neg() % BLOCK;
+    let blocks = &mut memory[aligned_start..aligned_start + len];
     let mut filled = 0;
     // A read that ends inside a block has reached the end of the file.
     while filled < len && filled.is_multiple_of(BLOCK) {

@@ -56,10 +56,8 @@ mod tests {
     #[test]
     fn a_folder_is_private() {
         let folder = TemporaryFolder::new().unwrap();
-        assert_eq!(
-            folder.path().metadata().unwrap().permissions().mode() & 0o077,
-            0
-        );
+        let mode = folder.path().metadata().unwrap().permissions().mode();
+        assert_eq!(mode & 0o077, 0, "only the owner has access");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
-const BYTE_ORDER_MARK: [u8; 3] = [0xef, 0xbb, 0xbf];
+const UTF_8_BYTE_ORDER_MARK: [u8; 3] = [0xef, 0xbb, 0xbf];
 /// Limit of UTF-16 input in [`reader`], which converts all of it at once.
 const MAX_UTF_16_BYTES: u64 = 256 << 20;
 
@@ -19,7 +19,7 @@ pub struct NotUtf8 {
 #[must_use]
 pub fn decode(bytes: &[u8]) -> Cow<'_, [u8]> {
     let Some(decode_unit) = detect_utf_16(bytes) else {
-        return Cow::Borrowed(bytes.strip_prefix(&BYTE_ORDER_MARK).unwrap_or(bytes));
+        return Cow::Borrowed(bytes.strip_prefix(&UTF_8_BYTE_ORDER_MARK).unwrap_or(bytes));
     };
     let (pairs, _) = bytes.as_chunks::<2>();
     let text: String = char::decode_utf16(pairs.iter().map(|pair| decode_unit(*pair)))
@@ -66,8 +66,8 @@ pub fn reader(input: impl Read + 'static) -> io::Result<Box<dyn BufRead>> {
         }
         return Ok(Box::new(Cursor::new(decode(&bytes).into_owned())));
     }
-    if start.starts_with(&BYTE_ORDER_MARK) {
-        input.consume(BYTE_ORDER_MARK.len());
+    if start.starts_with(&UTF_8_BYTE_ORDER_MARK) {
+        input.consume(UTF_8_BYTE_ORDER_MARK.len());
     }
     Ok(Box::new(input))
 }
@@ -90,12 +90,11 @@ mod tests {
 
     const TEXT: &str = "name=caf\u{e9} \u{1f600}\r\n";
 
-    fn utf_16_of(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
-        text.encode_utf16().flat_map(bytes).collect()
+    fn utf_16_of(text: &str, encode_unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(encode_unit).collect()
     }
 
-    /// The same text in all encodings.
-    fn saved() -> [Vec<u8>; 6] {
+    fn text_in_all_encodings() -> [Vec<u8>; 6] {
         let marked = format!("\u{feff}{TEXT}");
         [
             TEXT.into(),
@@ -109,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_text_reads_alike_however_it_was_saved() {
-        for bytes in saved() {
+        for bytes in text_in_all_encodings() {
             assert_eq!(read(&bytes).unwrap(), TEXT, "{bytes:?}");
             let mut piecewise = String::new();
             let mut input = reader(Cursor::new(bytes)).unwrap();

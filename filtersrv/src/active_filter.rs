@@ -14,10 +14,12 @@ use parking_lot::Mutex;
 use crate::evaluator::{Evaluator, FilterCode};
 use crate::statistics::{BatchCounts, Statistics};
 
-/// The initial and the maximum backoff. It doubles with each timeout or failed start.
-const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
-/// A filter counts as fast after this many consecutive batches that each took less than this time.
-const FAST_THRESHOLD: (u32, Duration) = (16, Duration::from_micros(500));
+/// The backoff doubles with each timeout or failed start.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// A filter counts as fast after this many consecutive batches that each took less than `FAST_BATCH_TIME`.
+const MIN_FAST_STREAK: u32 = 16;
+const FAST_BATCH_TIME: Duration = Duration::from_micros(500);
 /// After this many consecutive failures, a filter is reported as failing.
 const FAILING_THRESHOLD: u64 = 20;
 /// When consecutive pulls fail at the same message, the filter is reported as failing for this long after the last one.
@@ -67,7 +69,7 @@ pub(crate) struct ActiveFilter {
     /// By queue id.
     failed_messages: Mutex<HashMap<i32, FailedMessage>>,
     fast_streak: AtomicU32,
-    /// Measured in the last batch.
+    /// How many messages the last batch evaluated for each one that it kept.
     evaluated_per_kept: AtomicU32,
 }
 
@@ -115,7 +117,7 @@ impl ActiveFilter {
             FilterCode::Module(module) => module,
             FilterCode::Expression(expression) => return Ok(Evaluator::Expression(expression)),
         };
-        // Drop a spent instance before creating its replacement, because it counts towards the engine's limits.
+        // A spent instance still counts towards the engine's limits, so drop it before creating its replacement.
         let reusable = slot.take().filter(|instance| !instance.is_spent());
         let instance = match reusable {
             Some(instance) => instance,
@@ -146,7 +148,7 @@ impl ActiveFilter {
         // backoff before then, and needs its cause.
         self.statistics.lock().last_error = Some(format!("queue offset {offset}: {reason}"));
         let mut back_off = self.back_off.lock();
-        back_off.wait = (back_off.wait * 2).clamp(BACKOFF_RANGE.0, BACKOFF_RANGE.1);
+        back_off.wait = (back_off.wait * 2).clamp(INITIAL_BACKOFF, MAX_BACKOFF);
         back_off.until = Some(now + back_off.wait);
     }
 
@@ -180,7 +182,7 @@ impl ActiveFilter {
 
     pub(crate) fn record_duration(&self, time: Duration) {
         // Batches of a filter run one after the other, so no update is lost.
-        let streak = if time < FAST_THRESHOLD.1 {
+        let streak = if time < FAST_BATCH_TIME {
             self.fast_streak.load(Ordering::Relaxed).saturating_add(1)
         } else {
             0
@@ -201,7 +203,7 @@ impl ActiveFilter {
 
     /// Whether the recent batches were all fast, so that the filter may run inline.
     pub(crate) fn is_fast(&self) -> bool {
-        self.fast_streak.load(Ordering::Relaxed) >= FAST_THRESHOLD.0
+        self.fast_streak.load(Ordering::Relaxed) >= MIN_FAST_STREAK
     }
 
     pub(crate) fn remaining_backoff(&self, now: Instant) -> Option<Duration> {
@@ -351,19 +353,19 @@ mod tests {
     #[test]
     fn a_filter_is_quick_after_several_quick_batches_until_a_slow_one() {
         let filter = filter();
-        let fast_streak = || {
+        let run_15_fast_batches = || {
             for _ in 0..15 {
                 filter.record_duration(Duration::from_micros(400));
             }
         };
-        fast_streak();
+        run_15_fast_batches();
         assert!(!filter.is_fast());
         filter.record_duration(Duration::ZERO);
         assert!(filter.is_fast());
         filter.record_duration(Duration::from_micros(500));
         assert!(!filter.is_fast());
-        fast_streak();
-        assert!(!filter.is_fast(), "it begins anew");
+        run_15_fast_batches();
+        assert!(!filter.is_fast(), "the slow batch has reset the streak");
     }
 
     #[test]
@@ -415,7 +417,10 @@ mod tests {
         tracing::subscriber::with_default(subscriber, || {
             let now = Instant::now();
             filter.log_stats_if_changed(1, now);
-            assert!(log.0.lock().is_empty(), "it has seen nothing yet");
+            assert!(
+                log.0.lock().is_empty(),
+                "the filter has seen no message yet"
+            );
             filter.record_counts(BatchCounts {
                 kept: 2,
                 dropped: 5,

@@ -142,7 +142,7 @@ impl BatchProgress<'_> {
         self.verdicts.push('1');
         self.remaining -= 1;
         match self.kept.last_mut() {
-            Some((_, last)) if *last == begin => *last = end,
+            Some((_, last_end)) if *last_end == begin => *last_end = end,
             _ => self.kept.push((begin, end)),
         }
     }
@@ -189,12 +189,12 @@ fn run_batch(
     slot.take_if(|instance| instance.is_spent());
     let has_outcome = progress.counts.evaluated() > 0 || !matches!(end, BatchEnd::Undecided(_));
     if has_outcome && let Some(Ok(first)) = split_records(body.clone()).next() {
-        let failed = if let BatchEnd::Failed { offset, .. } = end {
+        let failed_offset = if let BatchEnd::Failed { offset, .. } = end {
             Some(offset)
         } else {
             None
         };
-        filter.record_batch_end(first.queue_id(), failed);
+        filter.record_batch_end(first.queue_id(), failed_offset);
     }
     let kept = progress.slices();
     filter.record_counts(progress.counts);
@@ -217,7 +217,8 @@ fn evaluate_records(
 ) -> BatchEnd {
     let started_at = Instant::now();
     let mut records = split_records(progress.body.clone());
-    let mut position = 0;
+    let is_inline = limits.message.is_some();
+    let mut record_start = 0;
     let mut next_offset = None;
     let mut next = records.next();
     while let Some(first) = &next {
@@ -250,12 +251,11 @@ fn evaluate_records(
                 return BatchEnd::Undecided(view.queue_offset());
             }
             // When running inline, a slow message is not a failure, but is left for the pool.
-            if limits.message.is_some() && evaluator.may_be_too_slow_inline(view) {
+            if is_inline && evaluator.may_be_too_slow_inline(view) {
                 return BatchEnd::Undecided(view.queue_offset());
             }
             let verdict = evaluator.keeps(view, &mut progress.mismatches);
-            if limits.message.is_some() && verdict.as_ref().is_err_and(EvaluationError::is_timeout)
-            {
+            if is_inline && verdict.as_ref().is_err_and(EvaluationError::is_timeout) {
                 return BatchEnd::Undecided(view.queue_offset());
             }
             let now = Instant::now();
@@ -264,19 +264,19 @@ fn evaluate_records(
                 .nanos
                 .push(now.duration_since(message_start).as_nanos() as u64);
             message_start = now;
-            let record_end = position + view.size();
+            let record_end = record_start + view.size();
             if let Some(batch_end) = record_verdict(
                 filter,
                 progress,
                 view,
-                (position, record_end),
+                (record_start, record_end),
                 verdict,
                 policy,
             ) {
                 return batch_end;
             }
             next_offset = Some(view.queue_offset().saturating_add(1));
-            position = record_end;
+            record_start = record_end;
             next = records.next();
             if evaluator.needs_new_instance() {
                 break;

@@ -45,7 +45,8 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 fn start(arguments: &Arguments) -> Result<(), String> {
     let started_at = Instant::now();
     let config = load_config(arguments)?;
-    if arguments.options.prints(&config) {
+    let has_printed_config = arguments.options.prints(&config);
+    if has_printed_config {
         return Ok(());
     }
     if arguments.test {
@@ -84,8 +85,8 @@ fn check_startup(settings: &FiltersrvConfig) -> Result<(), String> {
 
 fn load_config(arguments: &Arguments) -> Result<Config<FiltersrvConfig>, String> {
     let mut sources = arguments.options.sources()?;
-    // The name servers only appear in the printed configuration. The filter server does not need them, because its
-    // broker registers it with them.
+    // `namesrvAddr` is set only so that it appears in the printed configuration. The filter server does not need the
+    // name servers: its broker registers it with them.
     let name_servers = arguments.options.namesrv_addr.clone();
     if let Some(list) = name_servers.or_else(names::from_environment) {
         sources.set_key("namesrvAddr", &list);

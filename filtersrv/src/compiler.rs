@@ -201,6 +201,7 @@ mod tests {
         for number in 0..=MAX_CACHED_MODULES {
             numbered(number).wait().await.unwrap();
         }
+        // That was one module more than the cache holds, so only the oldest is gone.
         assert!(matches!(numbered(1), Compilation::Finished(Ok(_))));
         assert!(matches!(numbered(0), Compilation::Waiting(_)));
     }
@@ -208,8 +209,10 @@ mod tests {
     #[tokio::test]
     async fn a_small_module_passes_a_large_one_whose_error_waits_for_the_next_request() {
         let mut compiler = compiler();
+        // Hold back the large jobs, so that the test decides when they run.
         let (jobs, held) = mpsc::channel();
         compiler.large_jobs = jobs;
+        // This module fails to compile, because its function returns no value.
         let large = " ".repeat(LARGE_MODULE_BYTES);
         drop(submit(&compiler, &large));
         submit(&compiler, "i32.const 1").wait().await.unwrap();

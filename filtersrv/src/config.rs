@@ -213,7 +213,8 @@ impl FiltersrvConfig {
         }
         let url = config.filter_class_repertory_url.trim();
         let is_http_url = url.starts_with("http://") || url.starts_with("https://");
-        if !(is_http_url || url.is_empty() && config.client_upload_filter_class_enable) {
+        let is_absent_and_unneeded = url.is_empty() && config.client_upload_filter_class_enable;
+        if !(is_http_url || is_absent_and_unneeded) {
             return Err(Invalid::new(
                 "filterClassRepertoryUrl",
                 "a URL that begins with http:// or https:// (clientUploadFilterClassEnable=false needs one)",
@@ -416,11 +417,12 @@ mod tests {
         });
         let mut seen = 0;
         for line in text.lines() {
-            let shown = line.strip_prefix('#').unwrap_or(line);
-            if shown.starts_with(' ') {
+            let uncommented = line.strip_prefix('#').unwrap_or(line);
+            let is_prose = uncommented.starts_with(' ');
+            if is_prose {
                 continue;
             }
-            let Some((key, value)) = shown.split_once('=') else {
+            let Some((key, value)) = uncommented.split_once('=') else {
                 continue;
             };
             assert_eq!(defaults.get(key).map(String::as_str), Some(value), "{line}");

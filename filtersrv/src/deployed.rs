@@ -30,8 +30,8 @@ const WRONG_PARAMETERS: &str = "it does not start with these parameters (-1 stan
 
 /// The broker gives up after 12 s, so this leaves 2 s for transferring a large module on a busy machine.
 const MAX_COMPILE_WAIT: Duration = Duration::from_secs(10);
-/// `LOAD_FILTER` waits for the compiler up to this multiple of `filterCompileWait`. Consumers repeat an upload that has
-/// timed out, but the `mqadmin` of earlier releases does not repeat a deployment.
+/// `LOAD_FILTER` waits for the compiler up to this multiple of `filterCompileWait`. It waits longer than an upload
+/// because consumers repeat an upload that has timed out, but `mqadmin` of earlier releases never repeats a deployment.
 const DEPLOY_WAIT_FACTOR: u32 = 3;
 
 #[derive(Default)]
@@ -69,7 +69,7 @@ fn error_text(error: impl ToString) -> String {
 
 async fn load(state: &State, command: &Command) -> Result<Command, String> {
     let header: LoadFilterRequest<'_> = command.header().map_err(error_text)?;
-    // The body is the module. Without an attachment, it is compiled to validate it, but not started.
+    // The body is the module. If the request has no attachment, the module is only validated by compiling it.
     let attachment = header
         .attachment
         .map(|json| FilterAttachment::from_json(json.as_bytes()));
@@ -110,8 +110,9 @@ async fn load(state: &State, command: &Command) -> Result<Command, String> {
         filter.deployment = Some(Arc::new(Deployment::new(attachment.parameters)));
         // Create an instance now, so that wrong parameters fail this request instead of the first message.
         let start = move || {
+            let time_limit_override = None;
             let started = filter
-                .evaluator(&mut filter.slot().blocking_lock(), None)
+                .evaluator(&mut filter.slot().blocking_lock(), time_limit_override)
                 .map(drop);
             started.map(|()| Arc::new(filter))
         };

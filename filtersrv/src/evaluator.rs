@@ -48,10 +48,10 @@ impl FilterCode {
     }
 
     /// Reports the values whose type did not fit the expression. `None` for a module.
-    pub(crate) fn mismatches(&self, tally: &MismatchCounter) -> Option<MismatchReport> {
+    pub(crate) fn mismatches(&self, counter: &MismatchCounter) -> Option<MismatchReport> {
         match self {
             Self::Module(_) => None,
-            Self::Expression(expression) => Some(expression.compiled.mismatches(tally)),
+            Self::Expression(expression) => Some(expression.compiled.mismatches(counter)),
         }
     }
 

@@ -86,20 +86,21 @@ impl FilterRegistry {
         let Some(entry) = self.entries.get_mut(&info.key) else {
             return false;
         };
-        let same = |upload: &Upload| {
+        let is_same_filter = |upload: &Upload| {
             upload.filter.hash() == info.hash && upload.filter.class_name == info.class_name
         };
-        let Some(at) = entry.uploads.iter().position(same) else {
+        let Some(at) = entry.uploads.iter().position(is_same_filter) else {
             // The module is new. As in RocketMQ, an upload without a checksum is ignored if the uploader's pulls
             // already get some filter.
             let group_has_filter = !entry.uploads.is_empty();
-            let is_served = |connection| {
+            let pulls_get_filter = |connection| {
                 matches!(
                     self.choose(connection, &info.key, now),
                     FilterChoice::Filter(_)
                 )
             };
-            return info.crc == 0 && info.connection.map_or(group_has_filter, is_served);
+            let lacks_checksum = info.crc == 0;
+            return lacks_checksum && info.connection.map_or(group_has_filter, pulls_get_filter);
         };
         let mut upload = entry.uploads.remove(at);
         upload.uploaded_at = now;
@@ -216,9 +217,9 @@ impl FilterRegistry {
         for upload in &mut entry.uploads {
             upload.used_at = now;
         }
-        let new = entry.class_name.is_none();
+        let is_first_name = entry.class_name.is_none();
         entry.class_name.get_or_insert_with(|| class_name.into());
-        Ok(new)
+        Ok(is_first_name)
     }
 
     /// In repository mode: the registered class names, with the topics and groups that use them.
@@ -382,7 +383,7 @@ mod tests {
     use super::*;
     use minimq_filter_engine::{Engine, EngineConfig};
 
-    struct Setting {
+    struct Fixture {
         engine: Engine,
         registry: FilterRegistry,
         now: Instant,
@@ -396,7 +397,7 @@ mod tests {
         )
     }
 
-    impl Setting {
+    impl Fixture {
         fn new(limit: usize) -> Self {
             Self {
                 engine: Engine::new(EngineConfig::default()).unwrap(),
@@ -416,7 +417,7 @@ mod tests {
             }
         }
 
-        /// Uploads a module. Returns whether it had to be compiled.
+        /// Uploads `module(n)`. Returns whether it had to be compiled.
         fn upload(&mut self, connection: u64, n: u32, crc: i32) -> bool {
             let info = Self::info(connection, n, crc);
             if self.registry.refresh_if_known(&info, self.now) {
@@ -428,6 +429,7 @@ mod tests {
             true
         }
 
+        /// The `n` of the module that this connection's pulls get.
         fn chosen(&mut self, connection: u64) -> Result<u32, FilterChoice> {
             match self.registry.choose(connection, &key(), self.now) {
                 FilterChoice::Filter(filter) => Ok((0..9)
@@ -453,95 +455,128 @@ mod tests {
 
     #[test]
     fn each_connection_has_the_filter_it_uploaded() {
-        let mut s = Setting::new(10);
-        assert!(matches!(s.chosen(1), Err(FilterChoice::None(None))));
-        assert!(s.upload(1, 1, 11));
-        assert_eq!(s.chosen(2).unwrap(), 1, "one filter only: it is meant");
-        assert!(s.upload(2, 2, 12));
-        assert_eq!((s.chosen(1).unwrap(), s.chosen(2).unwrap()), (1, 2));
-        assert!(matches!(s.chosen(3), Err(FilterChoice::Ambiguous)));
-        assert_eq!(s.registry.recent_hashes(&key(), s.now).len(), 2);
+        let mut fixture = Fixture::new(10);
+        assert!(matches!(fixture.chosen(1), Err(FilterChoice::None(None))));
+        assert!(fixture.upload(1, 1, 11));
+        assert_eq!(
+            fixture.chosen(2).unwrap(),
+            1,
+            "a connection without an upload gets the group's only filter"
+        );
+        assert!(fixture.upload(2, 2, 12));
+        assert_eq!(
+            (fixture.chosen(1).unwrap(), fixture.chosen(2).unwrap()),
+            (1, 2)
+        );
+        assert!(matches!(fixture.chosen(3), Err(FilterChoice::Ambiguous)));
+        assert_eq!(fixture.registry.recent_hashes(&key(), fixture.now).len(), 2);
         // Alternating between known filters compiles nothing.
         for _ in 0..3 {
-            assert!(!s.upload(1, 1, 11));
-            assert!(!s.upload(2, 2, 12));
+            assert!(!fixture.upload(1, 1, 11));
+            assert!(!fixture.upload(2, 2, 12));
         }
-        // A minute after the second member has left, the other filter is chosen for everybody.
-        s.registry.connection_closed(2);
-        s.wait(59);
-        assert!(!s.upload(1, 1, 11));
-        assert!(matches!(s.chosen(3), Err(FilterChoice::Ambiguous)));
-        s.wait(1);
-        assert_eq!(s.chosen(3).unwrap(), 1);
+        // A minute after the last upload of module 2, a connection without an upload gets module 1.
+        fixture.registry.connection_closed(2);
+        fixture.wait(59);
+        assert!(!fixture.upload(1, 1, 11));
+        assert!(matches!(fixture.chosen(3), Err(FilterChoice::Ambiguous)));
+        fixture.wait(1);
+        assert_eq!(fixture.chosen(3).unwrap(), 1);
     }
 
     #[test]
     fn checksum_zero_never_replaces() {
-        let mut s = Setting::new(10);
-        assert!(s.upload(1, 1, 0), "but is the first if there is none");
-        assert!(!s.upload(1, 2, 0));
-        assert_eq!(s.chosen(1).unwrap(), 1);
-        assert!(s.upload(1, 2, 5));
-        assert_eq!(s.chosen(1).unwrap(), 2);
-        // Nothing is replaced for a connection whose filter is ambiguous.
-        assert!(matches!(s.chosen(3), Err(FilterChoice::Ambiguous)));
-        assert!(s.upload(3, 3, 0));
-        assert_eq!((s.chosen(1).unwrap(), s.chosen(3).unwrap()), (2, 3));
+        let mut fixture = Fixture::new(10);
+        assert!(
+            fixture.upload(1, 1, 0),
+            "a group's first filter needs no checksum"
+        );
+        assert!(!fixture.upload(1, 2, 0));
+        assert_eq!(fixture.chosen(1).unwrap(), 1);
+        assert!(fixture.upload(1, 2, 5));
+        assert_eq!(fixture.chosen(1).unwrap(), 2);
+        // Connection 3 gets no filter, so its upload without a checksum replaces nothing, and is accepted.
+        assert!(matches!(fixture.chosen(3), Err(FilterChoice::Ambiguous)));
+        assert!(fixture.upload(3, 3, 0));
+        assert_eq!(
+            (fixture.chosen(1).unwrap(), fixture.chosen(3).unwrap()),
+            (2, 3)
+        );
     }
 
     #[test]
     fn filters_expire_after_their_last_use_or_upload() {
-        let mut s = Setting::new(10);
-        s.upload(1, 1, 1);
-        s.wait(599);
-        assert!(s.registry.expire(EXPIRY, s.now).is_empty());
-        s.chosen(1).unwrap();
-        s.wait(599);
-        assert!(s.registry.expire(EXPIRY, s.now).is_empty());
-        s.wait(1);
-        assert_eq!(s.registry.expire(EXPIRY, s.now).len(), 1);
-        assert!(matches!(s.chosen(1), Err(FilterChoice::None(None))));
-        assert!(s.registry.connections.is_empty() && s.registry.entries.is_empty());
+        let mut fixture = Fixture::new(10);
+        fixture.upload(1, 1, 1);
+        fixture.wait(599);
+        assert!(fixture.registry.expire(EXPIRY, fixture.now).is_empty());
+        fixture.chosen(1).unwrap();
+        fixture.wait(599);
+        assert!(fixture.registry.expire(EXPIRY, fixture.now).is_empty());
+        fixture.wait(1);
+        assert_eq!(fixture.registry.expire(EXPIRY, fixture.now).len(), 1);
+        assert!(matches!(fixture.chosen(1), Err(FilterChoice::None(None))));
+        assert!(fixture.registry.connections.is_empty() && fixture.registry.entries.is_empty());
     }
 
     #[test]
     fn the_number_of_filters_is_bounded() {
-        let mut s = Setting::new(2);
-        s.upload(1, 1, 1);
-        s.upload(1, 2, 2);
-        let filter = s.engine.compile(module(3).as_bytes()).unwrap();
-        let refused = s.registry.install(&Setting::info(1, 3, 3), &filter, s.now);
+        let mut fixture = Fixture::new(2);
+        fixture.upload(1, 1, 1);
+        fixture.upload(1, 2, 2);
+        let filter = fixture.engine.compile(module(3).as_bytes()).unwrap();
+        let refused = fixture
+            .registry
+            .install(&Fixture::info(1, 3, 3), &filter, fixture.now);
         assert_eq!(refused, Err(RegistryFull(2)));
-        assert_eq!(s.chosen(1).unwrap(), 2);
+        assert_eq!(fixture.chosen(1).unwrap(), 2);
     }
 
     #[test]
     fn a_failed_upload_is_remembered_and_replaces_nothing() {
-        let mut s = Setting::new(10);
-        s.registry.record_refusal(&key(), "bad".into(), s.now);
-        assert!(matches!(s.chosen(1), Err(FilterChoice::None(Some(reason))) if reason == "bad"));
-        s.upload(1, 1, 1);
-        s.registry.record_refusal(&key(), "bad".into(), s.now);
-        assert_eq!(s.chosen(1).unwrap(), 1);
+        let mut fixture = Fixture::new(10);
+        fixture
+            .registry
+            .record_refusal(&key(), "bad".into(), fixture.now);
+        assert!(
+            matches!(fixture.chosen(1), Err(FilterChoice::None(Some(reason))) if reason == "bad")
+        );
+        fixture.upload(1, 1, 1);
+        fixture
+            .registry
+            .record_refusal(&key(), "bad".into(), fixture.now);
+        assert_eq!(fixture.chosen(1).unwrap(), 1);
     }
 
     #[test]
     fn in_repository_mode_the_first_name_counts() {
-        let mut s = Setting::new(10);
-        assert_eq!(s.registry.register_class(&key(), "a.B", s.now), Ok(true));
-        assert_eq!(s.registry.register_class(&key(), "c.D", s.now), Ok(false));
-        assert!(matches!(s.chosen(1), Err(FilterChoice::NotFetched(None))));
-        let classes = s.registry.classes();
+        let mut fixture = Fixture::new(10);
+        assert_eq!(
+            fixture.registry.register_class(&key(), "a.B", fixture.now),
+            Ok(true)
+        );
+        assert_eq!(
+            fixture.registry.register_class(&key(), "c.D", fixture.now),
+            Ok(false)
+        );
+        assert!(matches!(
+            fixture.chosen(1),
+            Err(FilterChoice::NotFetched(None))
+        ));
+        let classes = fixture.registry.classes();
         assert_eq!(
             classes.keys().map(|name| &**name).collect::<Vec<_>>(),
             ["a.B"]
         );
-        let filter = s.engine.compile(module(4).as_bytes()).unwrap();
+        let filter = fixture.engine.compile(module(4).as_bytes()).unwrap();
         let info = UploadInfo {
             connection: None,
-            ..Setting::info(1, 4, 0)
+            ..Fixture::info(1, 4, 0)
         };
-        s.registry.install(&info, &filter, s.now).unwrap();
-        assert_eq!(s.chosen(9).unwrap(), 4);
+        fixture
+            .registry
+            .install(&info, &filter, fixture.now)
+            .unwrap();
+        assert_eq!(fixture.chosen(9).unwrap(), 4);
     }
 }

@@ -109,6 +109,7 @@ impl PullPermit {
     pub(crate) fn reserve_bytes(&mut self, bytes: usize) -> Result<(), String> {
         let limits = self.flow.limits;
         let mut usages = self.flow.usages.lock();
+        // `total_bytes` and `group_bytes` count only the other pulls.
         let total_bytes = usages.all.bytes - self.bytes;
         let usage = usages.groups.entry(self.group.clone()).or_default();
         let group_bytes = usage.bytes - self.bytes;
@@ -151,7 +152,8 @@ impl PullPermit {
 
 impl Drop for PullPermit {
     fn drop(&mut self) {
-        self.flow.release(&self.group, 1, self.bytes);
+        let pulls = 1;
+        self.flow.release(&self.group, pulls, self.bytes);
     }
 }
 
@@ -171,7 +173,8 @@ impl AsRef<[u8]> for ChargedBytes {
 
 impl Drop for ChargedBytes {
     fn drop(&mut self) {
-        self.flow.release(&self.group, 0, self.charged);
+        let pulls = 0;
+        self.flow.release(&self.group, pulls, self.charged);
     }
 }
 
@@ -219,7 +222,11 @@ mod tests {
         // The old bytes of this pull are replaced, not added to.
         assert_eq!(first.reserve_bytes(59), Ok(()));
         drop((first, second));
-        assert_eq!(third.reserve_bytes(1000), Ok(()), "a single answer passes");
+        assert_eq!(
+            third.reserve_bytes(1000),
+            Ok(()),
+            "the only pull may exceed the limits"
+        );
         // While the answer is being sent, its bytes count, but not the pull.
         let sent = third.release_when_sent(Bytes::from_static(b"records"));
         assert_eq!((&sent[..], flow.pulls()), (&b"records"[..], 0));

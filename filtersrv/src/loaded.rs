@@ -32,7 +32,8 @@ impl LoadedFilters {
             .filter(|entry| entry.filter.key == filter.key);
         let latest_use = earlier.filter_map(|entry| entry.last_used).max();
         entries.retain(|_, entry| {
-            entry.filter.key != filter.key || latest_use.is_some() && entry.last_used == latest_use
+            let is_most_recently_used = latest_use.is_some() && entry.last_used == latest_use;
+            entry.filter.key != filter.key || is_most_recently_used
         });
         let (loaded_at, last_used) = (Instant::now(), None);
         entries.insert(

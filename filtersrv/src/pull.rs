@@ -172,8 +172,8 @@ fn truncate_to_permitted(rights: &Rights, topic: &str, mut answer: Answer) -> An
         Ok(count) => count,
         Err(denied) => return Answer::refusal(denied.code(), denied.remark()),
     };
-    if let Some((next, header)) = messages.get(count).zip(answer.header.as_mut()) {
-        header.next_begin_offset = next.queue_offset();
+    if let Some((first_denied, header)) = messages.get(count).zip(answer.header.as_mut()) {
+        header.next_begin_offset = first_denied.queue_offset();
     }
     answer.records = messages
         .into_iter()
@@ -198,7 +198,7 @@ fn parse(command: &Command, connection_id: u64, rights: &Rights) -> Result<Pull,
         ));
     }
     let has = |bit| pull_flag::has(header.sys_flag, bit);
-    let long_poll_time = if has(pull_flag::SUSPEND) {
+    let long_poll_ms = if has(pull_flag::SUSPEND) {
         header.suspend_timeout_millis.max(0) as u64
     } else {
         0
@@ -214,7 +214,7 @@ fn parse(command: &Command, connection_id: u64, rights: &Rights) -> Result<Pull,
         queue_id: header.queue_id,
         offset: header.queue_offset,
         count: header.max_msg_nums.unsigned_abs(),
-        long_poll_time: Duration::from_millis(long_poll_time).min(MAX_LONG_POLL),
+        long_poll_time: Duration::from_millis(long_poll_ms).min(MAX_LONG_POLL),
         commit_offset: has(pull_flag::COMMIT_OFFSET).then_some(header.commit_offset),
         sub_version: header.sub_version,
     })
@@ -283,7 +283,7 @@ async fn needs_own_filter(state: &State, pull: &Pull) -> bool {
 }
 
 /// Asks the broker whether the group broadcasts, and assumes that it does after an error. RocketMQ's consumers report
-/// their mode only to the broker. They do so before each filter upload, so the broker knows it in time.
+/// their mode only to the broker. They do so before each filter upload, so the broker knows the mode in time.
 async fn may_broadcast(state: &State, group: &str) -> bool {
     let header = GetConsumerConnectionListRequest {
         consumer_group: group,
@@ -368,12 +368,13 @@ async fn pull_until_match(
         max: 0,
     };
     for round in 0..MAX_ROUNDS {
+        let is_first_round = round == 0;
         let elapsed = started.elapsed();
-        if round > 0 && elapsed >= MAX_ROUNDS_TIME {
+        if !is_first_round && elapsed >= MAX_ROUNDS_TIME {
             break;
         }
         // Only the first round may use the consumer's full long-poll time.
-        let long_poll_time = if round == 0 {
+        let long_poll_time = if is_first_round {
             pull.long_poll_time
         } else {
             pull.long_poll_time
@@ -389,7 +390,7 @@ async fn pull_until_match(
             pull,
             (offsets.next, count),
             long_poll_time,
-            round == 0,
+            is_first_round,
         );
         let broker = &state.config.connect_which_broker;
         let call = state
@@ -540,6 +541,7 @@ fn broker_request(
     let commit = pull
         .commit_offset
         .filter(|_| is_first_round && as_consumer_group);
+    let (has_subscription, has_class_filter, is_lite_pull) = (true, false, false);
     let header = PullMessageRequest {
         consumer_group: if as_consumer_group {
             &pull.key.group
@@ -550,13 +552,12 @@ fn broker_request(
         queue_id: pull.queue_id,
         queue_offset: offset,
         max_msg_nums: count as i32,
-        // The last three flags: has a subscription, no class filter, no lite pull.
         sys_flag: pull_flag::build(
             commit.is_some(),
             !long_poll_time.is_zero(),
-            true,
-            false,
-            false,
+            has_subscription,
+            has_class_filter,
+            is_lite_pull,
         ),
         commit_offset: commit.unwrap_or(0),
         suspend_timeout_millis: long_poll_time.as_millis() as i64,

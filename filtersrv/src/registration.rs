@@ -40,6 +40,7 @@ pub(crate) struct Registration {
     /// The client for registrations and for the broker's requests. Pulls use a separate connection.
     client: Client,
     identity: watch::Sender<Option<BrokerIdentity>>,
+    /// Why the last registration failed. Also set until the first one has succeeded.
     failure: Mutex<Option<String>>,
 }
 
@@ -141,13 +142,16 @@ impl Registration {
         // `JUDGES` tells the broker that this server can run deployed filters.
         let command = Command::request_with(request::REGISTER_FILTER_SERVER, &header)
             .with_ext(JUDGES, "true");
-        let failed = |error: CallError| error.to_string();
+        let error_text = |error: CallError| error.to_string();
         let connection = self
             .client
             .connect(&self.broker_addr)
             .await
-            .map_err(failed)?;
-        let answer = connection.call(command, TIMEOUT).await.map_err(failed)?;
+            .map_err(error_text)?;
+        let answer = connection
+            .call(command, TIMEOUT)
+            .await
+            .map_err(error_text)?;
         if answer.code != response::SUCCESS {
             return Err(format!(
                 "the broker answers {}: {}",
@@ -187,8 +191,7 @@ impl Registration {
             consumer_group: "FILTERSRV_CONSUMER",
             topic: "SELF_TEST_TOPIC",
             max_msg_nums: 1,
-            // Only the flag "has a subscription" is set.
-            sys_flag: pull_flag::build(false, false, true, false, false),
+            sys_flag: pull_flag::SUBSCRIPTION,
             subscription: Some("*"),
             ..PullMessageRequest::default()
         };

@@ -17,8 +17,10 @@ use crate::config::FiltersrvConfig;
 use crate::filter_registry::UploadInfo;
 use crate::state::State;
 
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// Applies to connecting, and again to waiting for the response's headers.
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_HASH_FILE_BYTES: u64 = 4096;
 
 pub(crate) struct Repository {
     url: String,
@@ -28,6 +30,7 @@ pub(crate) struct Repository {
     agent: ureq::Agent,
 }
 
+/// A module's `ETag` and `Last-Modified` headers, which make its next fetch conditional.
 #[derive(Debug, Default, Clone)]
 struct CacheValidators {
     etag: Option<String>,
@@ -52,8 +55,8 @@ impl Repository {
         }
         let agent = ureq::Agent::config_builder()
             .tls_config(tls.build())
-            .timeout_connect(Some(TIMEOUT))
-            .timeout_recv_response(Some(TIMEOUT))
+            .timeout_connect(Some(STEP_TIMEOUT))
+            .timeout_recv_response(Some(STEP_TIMEOUT))
             .timeout_global(Some(FETCH_TIMEOUT))
             .http_status_as_error(false)
             .user_agent(concat!("mqfiltersrv/", env!("CARGO_PKG_VERSION")))
@@ -111,7 +114,7 @@ impl Repository {
     }
 
     /// Fetches the module of class `name`, compiles it, and puts it in use for each topic and group in `keys`. Returns
-    /// its new `ETag` and `Last-Modified`, or `None` if it is unchanged.
+    /// the new validators, or `None` if the module is unchanged.
     async fn fetch_and_install(
         self: &Arc<Self>,
         state: &State,
@@ -139,7 +142,7 @@ impl Repository {
             let info = UploadInfo {
                 key: key.clone(),
                 class_name: name.clone(),
-                crc: 0,
+                crc: 0, // No checksum was sent.
                 hash,
                 connection: None,
             };
@@ -224,7 +227,7 @@ impl Repository {
         if answer.status().as_u16() != 200 {
             return Err(format!("GET {url}: status {}", answer.status().as_u16()));
         }
-        let text = self.read_body(&url, answer, 4096)?;
+        let text = self.read_body(&url, answer, MAX_HASH_FILE_BYTES)?;
         let text = String::from_utf8_lossy(&text);
         let expected = text.split_whitespace().next().unwrap_or_default();
         let hash = FilterHash::of(module).to_string();

@@ -128,12 +128,12 @@ impl FilterServer {
             config: settings.clone(),
         });
         requests.set_state(&state);
-        let server = ServerConfig {
+        let server_config = ServerConfig {
             addrs: vec![settings.listen_addr()?],
             limits: settings.limits(),
             tls: settings.tls(),
         };
-        let server = Server::bind(server, Arc::new(Handler(state.clone())))?;
+        let server = Server::bind(server_config, Arc::new(Handler(state.clone())))?;
         // The kernel may have chosen the port, so the address for consumers is only known now.
         let port = server.local_addrs().first().map_or(0, SocketAddr::port);
         state.registration.set_address(settings.advertised(port));

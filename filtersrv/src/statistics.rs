@@ -109,8 +109,10 @@ mod tests {
             nanos,
             ..BatchCounts::default()
         });
-        assert_eq!((sums.consecutive_failures, sums.received()), (0, 104));
+        assert_eq!(sums.consecutive_failures, 0);
+        assert_eq!(sums.received(), 4 + 60 + 40);
         assert_eq!(sums.last_error.as_deref(), Some("why"));
+        // The exact quantiles are 50,000 and 99,000 ns, but the histogram keeps only one significant digit.
         assert!(
             (45_000..=56_000).contains(&sums.quantile(0.5)),
             "{}",

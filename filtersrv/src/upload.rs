@@ -22,6 +22,7 @@ use crate::state::State;
 const MAX_REMARK_CHARS: usize = 500;
 /// The limit for a class name, topic or group.
 const MAX_NAME_BYTES: usize = 255;
+/// A larger module is hashed on a blocking thread.
 const MAX_INLINE_HASH_BYTES: usize = 64 * 1024;
 /// One permit of `State::upload_permits` stands for this many bytes.
 const PERMIT_BYTES: usize = 1024;
@@ -63,8 +64,8 @@ pub(crate) fn upload(state: &Arc<State>, command: &Command, answers: &mut Answer
         topic: header.topic.into(),
         group: header.consumer_group.into(),
     };
-    // In repository mode, the body is ignored.
-    if !state.config.client_upload_filter_class_enable {
+    let is_repository_mode = !state.config.client_upload_filter_class_enable;
+    if is_repository_mode {
         return match register_class(state, &key, header.class_name) {
             Ok(()) => answers.answer(id, Command::response(id, response::SUCCESS)),
             Err(remark) => answers.refuse(id, response::SYSTEM_ERROR, &remark),
@@ -151,7 +152,7 @@ async fn process_upload(state: &State, upload: Upload, responder: Responder) {
     {
         Ok(Ok(())) => respond_success(responder),
         Ok(Err(remark)) => responder.refuse(response::SYSTEM_ERROR, &remark),
-        Err(_) => {
+        Err(_timed_out) => {
             let remark = format!(
                 "compiling, upload again: the module {hash} is not compiled after {wait:?}"
             );

@@ -45,7 +45,8 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 fn start(arguments: &Arguments) -> Result<(), String> {
     let options = &arguments.options;
     let config = load_config(options)?;
-    if options.prints(&config) {
+    let has_printed_config = options.prints(&config);
+    if has_printed_config {
         return Ok(());
     }
     if arguments.test {
@@ -54,6 +55,7 @@ fn start(arguments: &Arguments) -> Result<(), String> {
     let logging = logging::init(&config.get().logging, "namesrv").map_err(error_text)?;
     options.announce_file();
     program::warn_and_raise_limits(&config);
+    // The 8 extra threads are for other blocking work, such as the Raft log's.
     let blocking_threads = config.get().max_slow_requests + 8;
     program::block_on(
         "namesrv",

@@ -300,10 +300,10 @@ mod tests {
     use super::*;
     use minimq_common::config::{Config, Sources, faults};
 
-    fn load(sets: &[&str]) -> Result<Config<NamesrvConfig>, String> {
+    fn load(settings: &[&str]) -> Result<Config<NamesrvConfig>, String> {
         let mut sources = Sources::default();
-        for set in sets {
-            sources.set(set).map_err(|error| error.to_string())?;
+        for setting in settings {
+            sources.set(setting).map_err(|error| error.to_string())?;
         }
         Config::load_with(
             &sources,
@@ -321,7 +321,7 @@ mod tests {
     #[test]
     fn every_key_that_names_a_file_or_an_account_is_forbidden() {
         let config = NamesrvConfig::default();
-        let mut open = Vec::new();
+        let mut unprotected = Vec::new();
         config.show(&mut |key, _| {
             let sensitive = [
                 "Path",
@@ -338,10 +338,10 @@ mod tests {
                 && key.name != "logMaxFileSize"
                 && !is_forbidden(key.name, &config)
             {
-                open.push(key.name);
+                unprotected.push(key.name);
             }
         });
-        assert_eq!(open, Vec::<&str>::new());
+        assert_eq!(unprotected, Vec::<&str>::new());
         assert!(!is_forbidden("orderMessageEnable", &config));
     }
 
@@ -362,7 +362,7 @@ mod tests {
 
     #[test]
     fn the_error_for_a_wrong_value_names_the_key() {
-        for (set, key) in [
+        for (setting, key) in [
             ("bindAddress=nowhere", "bindAddress"),
             ("tls.server.mode=off", "tls.server.mode"),
             (
@@ -371,7 +371,7 @@ mod tests {
             ),
             ("listenPort=70000", "listenPort"),
         ] {
-            let error = load(&[set]).unwrap_err();
+            let error = load(&[setting]).unwrap_err();
             assert!(error.contains(key), "{error}");
         }
         let config = load(&["bindAddress=[::1]", "listenPort=1"]).unwrap();
@@ -383,12 +383,12 @@ mod tests {
 
     #[test]
     fn agreement_needs_a_valid_list_that_contains_the_own_id() {
-        let load = |sets: &[&str]| {
+        let load = |settings: &[&str]| {
             let on = ["enableControllerInNamesrv=true"];
-            load(&[&on, sets].concat()).map_err(|error| error.to_string())
+            load(&[&on, settings].concat()).map_err(|error| error.to_string())
         };
         let peers = "controllerDLegerPeers=n0-127.0.0.1:1;n1-127.0.0.1:2;n2-127.0.0.1:3";
-        for (sets, cause) in [
+        for (settings, cause) in [
             (&[][..], "controllerDLegerPeers"),
             (&["controllerDLegerPeers=n0-a:1;n0-b:1"], "both have n0"),
             (&[peers], "n0 or n1 or n2"),
@@ -399,8 +399,8 @@ mod tests {
             ),
             (&["accessKey=a"], "secretKey"),
         ] {
-            let error = load(sets).unwrap_err();
-            assert!(error.contains(cause), "{sets:?}: {error}");
+            let error = load(settings).unwrap_err();
+            assert!(error.contains(cause), "{settings:?}: {error}");
         }
         let config = load(&[peers, "controllerDLegerSelfId=n2"]).unwrap();
         let (local_id, peers) = config.get().peers().unwrap().unwrap();

@@ -178,9 +178,10 @@ impl KvConfig {
 
 /// Bytes of all names, keys and values.
 fn size(table: &Table) -> usize {
-    let item = |(key, value): (&String, &String)| key.len() + value.len();
-    let all = table.iter();
-    all.map(|(name, items)| name.len() + items.iter().map(item).sum::<usize>())
+    let item_len = |(key, value): (&String, &String)| key.len() + value.len();
+    let namespaces = table.iter();
+    namespaces
+        .map(|(name, items)| name.len() + items.iter().map(item_len).sum::<usize>())
         .sum()
 }
 

@@ -33,19 +33,22 @@ impl State {
             problems.add(
                 Impact::NotReady,
                 ProblemKind::Elections,
-                consensus.ending().map(|ending| ending.to_string()),
+                consensus
+                    .ending()
+                    .map(|why_it_left_raft| why_it_left_raft.to_string()),
             );
             problems.add(
                 Impact::NotReady,
                 ProblemKind::Disk,
                 consensus.disk_full_problem(),
             );
-            let hangs = consensus.disk_full_problem().is_none() && consensus.has_missed_election();
-            let hangs = hangs.then_some(
+            let is_disk_hung =
+                consensus.disk_full_problem().is_none() && consensus.has_missed_election();
+            let hung_disk = is_disk_hung.then_some(
                 "the disk of this name server hangs, so the others have elected a master without it: check the volume \
                  of its controllerStorePath",
             );
-            problems.add(Impact::NotReady, ProblemKind::Disk, hangs);
+            problems.add(Impact::NotReady, ProblemKind::Disk, hung_disk);
             let is_joining = consensus.leader().is_some() && !consensus.is_voter();
             let joining = is_joining
                 .then_some("this name server has no vote yet: it copies the log of the others");

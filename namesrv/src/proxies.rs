@@ -110,7 +110,8 @@ mod tests {
     fn a_silent_proxy_is_away_and_later_forgotten() {
         let mut proxies = Proxies::default();
         report(&mut proxies, 7, 8081, 0).unwrap();
-        proxies.connection_closed(2);
+        let unrelated_connection = 2;
+        proxies.connection_closed(unrelated_connection);
         let known = proxies.list(AWAY_AFTER_MS - 1).proxies.remove(0);
         assert_eq!(known.report.addr, "192.0.2.7:8081");
         assert!(!known.is_away && !known.report.version.contains('\n'));
@@ -127,12 +128,14 @@ mod tests {
                 .record_report(body.as_bytes(), [192, 0, 2, 1].into(), 1, 0)
                 .unwrap_err();
         }
+        // Together, 16 full hosts reach `MAX_PROXIES`.
         for host in 0..16 {
             for port in 0..MAX_PROXIES_PER_HOST {
                 report(&mut proxies, host, port, 0).unwrap();
             }
             report(&mut proxies, host, 8081, 0).unwrap_err();
         }
+        // A listed proxy can still report, but a new one must wait until others have expired.
         report(&mut proxies, 16, 1, 0).unwrap_err();
         report(&mut proxies, 0, 1, 0).unwrap();
         report(&mut proxies, 16, 1, EXPIRE_AFTER_MS).unwrap();

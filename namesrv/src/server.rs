@@ -31,7 +31,7 @@ use crate::registry::{Registry, View};
 const FIRST_SCAN_DELAY: Duration = Duration::from_secs(5);
 const KV_LOG_DELAY_AND_INTERVAL: (Duration, Duration) =
     (Duration::from_secs(60), Duration::from_secs(600));
-/// How often to move order configurations from the KV file to a catalog that now has their topics.
+/// How often to move order configurations from the KV file to a catalog, once that catalog has their topics.
 const ORDER_MIGRATION_INTERVAL: Duration = Duration::from_secs(2);
 const ACL_RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -109,14 +109,15 @@ impl NameServer {
         embedding: Embedding,
     ) -> Result<Running, StartError> {
         let config_values = config.to_arc();
-        let state = State::open(config, embedding, None)?;
-        let server = ServerConfig {
+        let simulated_machine = None;
+        let state = State::open(config, embedding, simulated_machine)?;
+        let server_config = ServerConfig {
             addrs: vec![config_values.listen_addr()?],
             limits: config_values.limits(),
             tls: config_values.tls(),
         };
         let handler = Arc::new(Handler(state.clone()));
-        let server = Server::bind(server, handler).map_err(StartError::Listen)?;
+        let server = Server::bind(server_config, handler).map_err(StartError::Listen)?;
         let listen_addr = server.local_addrs().first();
         let node = Node {
             cluster: None,
@@ -302,13 +303,14 @@ impl State {
                     Some(machine) => machine,
                     None => real_disk_and_network(&config_values)?,
                 };
+                let checks_access = access.is_some();
                 Some(Consensus::open(
                     id,
                     peers,
                     &config_values,
                     machine,
                     Brokers::with_heartbeat_timeout(heartbeat_timeout_ms).with_set_size(set_size),
-                    access.is_some(),
+                    checks_access,
                 )?)
             }
             None => None,
@@ -350,8 +352,8 @@ impl State {
         let admin_sync = follow_administrators(self.clone());
         tokio::spawn(stop.clone().run_until_cancelled_owned(admin_sync));
         if let Some(consensus) = &self.consensus {
-            let times = (ORDER_MIGRATION_INTERVAL, ORDER_MIGRATION_INTERVAL);
-            self.spawn_periodic(stop, times, Self::migrate_orders_to_catalog);
+            let delay_and_period = (ORDER_MIGRATION_INTERVAL, ORDER_MIGRATION_INTERVAL);
+            self.spawn_periodic(stop, delay_and_period, Self::migrate_orders_to_catalog);
             tokio::spawn(consensus.clone().run(stop.clone()));
         }
     }

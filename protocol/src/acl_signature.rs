@@ -1,6 +1,6 @@
 //! HMAC signatures for access control (`AclUtils` of RocketMQ 4.9.8). Clients sign requests, and servers verify them.
-//! An account's secret has two more uses: gRPC clients sign the current date instead of the request, and brokers make
-//! the *proofs* with which they authenticate to each other.
+//! An account's secret has two more uses. gRPC clients sign the current date instead of the request. Brokers use the
+//! secret to make the *proofs* with which they authenticate to each other.
 //!
 //! A request's signature covers the values of its ext fields except `Signature`, sorted by name, and then its body. It
 //! does not cover the fixed header fields `code`, `opaque`, `flag` and `remark`.
@@ -189,12 +189,12 @@ fn sorted<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> SortedFie
         .collect();
     // The sort is stable, so the last of equal names stays last.
     sorted.sort_by(|(left, _), (right, _)| java_order(left, right));
-    sorted.dedup_by(|later, kept| {
-        let same = later.0 == kept.0;
-        if same {
-            kept.1 = later.1;
+    sorted.dedup_by(|(later_name, later_value), (kept_name, kept_value)| {
+        let is_repeated = *later_name == *kept_name;
+        if is_repeated {
+            *kept_value = *later_value;
         }
-        same
+        is_repeated
     });
     sorted
 }

@@ -80,9 +80,10 @@ impl BatchRecord<'_> {
         };
         let total = i32::try_from(self.encoded_len()).map_err(too_long)?;
         let body_len = i32::try_from(self.body.len()).map_err(too_long)?;
+        let (magic, checksum) = (0, 0);
         out.put_i32(total);
-        out.put_i32(0);
-        out.put_i32(0);
+        out.put_i32(magic);
+        out.put_i32(checksum);
         out.put_i32(self.flag);
         out.put_i32(body_len);
         out.put_slice(self.body);

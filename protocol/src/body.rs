@@ -251,6 +251,7 @@ macro_rules! wire_enum {
 
 pub(crate) use {body, body_methods, default_value, limits, wire_enum};
 
+/// Whether the names are strictly ascending. Compares byte by byte, because `<` on `str` is not `const`.
 pub(crate) const fn in_order(names: &[&str]) -> bool {
     let mut index = 1;
     while index < names.len() {

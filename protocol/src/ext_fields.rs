@@ -128,7 +128,7 @@ impl ExtFields {
     }
 
     /// Sets the header bytes that the spans refer to. Call this after adding all fields, because the bytes are not kept
-    /// if there are none.
+    /// if there are no fields.
     pub(crate) fn attach_head(&mut self, head: Bytes) {
         if !self.fields.is_empty() {
             self.head = head;
@@ -181,12 +181,12 @@ impl ExtFields {
     /// returned as `None`.
     #[inline]
     pub(crate) fn raw(&self) -> impl Iterator<Item = (&[u8], Option<Text<'_>>)> {
-        let (texts, empty_is_absent) = (self.buffers(), self.empty_is_absent);
+        let (buffers, empty_is_absent) = (self.buffers(), self.empty_is_absent);
         self.fields.iter().map(move |field| {
             let absent = empty_is_absent && field.value.is_empty();
             (
-                texts.resolve(field.key).as_bytes(),
-                (!absent).then(|| texts.resolve(field.value)),
+                buffers.resolve(field.key).as_bytes(),
+                (!absent).then(|| buffers.resolve(field.value)),
             )
         })
     }
@@ -253,11 +253,11 @@ impl ExtFields {
             fields,
             ..
         } = self;
-        let texts = SpanBuffers {
+        let buffers = SpanBuffers {
             head,
             arena: arena.text(),
         };
-        fields.retain(|field| texts.resolve(field.key).as_bytes() != key.as_bytes());
+        fields.retain(|field| buffers.resolve(field.key).as_bytes() != key.as_bytes());
         fields.len() != before
     }
 }

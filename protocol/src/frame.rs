@@ -93,13 +93,17 @@ pub enum FrameError {
 /// only the first eight bytes, so it can be called after each read, and a frame that is too long is refused before
 /// its data arrives.
 pub fn check(buf: &[u8], max_frame_len: usize) -> Result<Check, FrameError> {
-    let Some(word) = buf.first_chunk::<4>() else {
+    let Some(length_field) = buf.first_chunk::<4>() else {
         return Ok(Check::Incomplete { need: PREFIX_LEN });
     };
-    let word = i32::from_be_bytes(*word);
-    let remaining_len = match usize::try_from(word) {
+    let length_field = i32::from_be_bytes(*length_field);
+    let remaining_len = match usize::try_from(length_field) {
         Ok(length) if length >= 4 => length,
-        _ => return Err(FrameError::BadLength { length: word }),
+        _ => {
+            return Err(FrameError::BadLength {
+                length: length_field,
+            });
+        }
     };
     let frame_len = remaining_len + 4;
     if frame_len > max_frame_len {

@@ -318,11 +318,11 @@ impl Iterator for Records {
             return None;
         }
         let parsed = MessageView::parse(self.rest.clone());
-        let step = match &parsed {
+        let consumed_len = match &parsed {
             Ok(view) => view.size(),
             Err(error) => error.size().unwrap_or(self.rest.len()),
         };
-        self.rest = self.rest.split_off(step.min(self.rest.len()));
+        self.rest = self.rest.split_off(consumed_len.min(self.rest.len()));
         Some(parsed)
     }
 }

@@ -1,4 +1,4 @@
-//! The offset id of a stored message (`MessageClientIDSetter` of RocketMQ 4.9.8). For its unique key, see
+//! The offset id of a stored message (`MessageDecoder` of RocketMQ 4.9.8). For its unique key, see
 //! [`crate::unique_key`].
 
 use std::fmt;
@@ -84,24 +84,24 @@ impl FromStr for OffsetId {
 
     fn from_str(id: &str) -> Result<Self, MessageIdError> {
         let bad_digit = || MessageIdError::Digit { id: id.to_owned() };
-        let (ip, rest) = match id.len() {
+        let (ip, port_and_offset) = match id.len() {
             32 => {
                 let mut bytes = [0; 16];
                 hex::decode_into(id, &mut bytes).ok_or_else(bad_digit)?;
-                let [a, b, c, d, rest @ ..] = bytes;
-                (IpAddr::V4(Ipv4Addr::new(a, b, c, d)), rest)
+                let [a, b, c, d, port_and_offset @ ..] = bytes;
+                (IpAddr::V4(Ipv4Addr::new(a, b, c, d)), port_and_offset)
             }
             56 => {
                 let mut bytes = [0; 28];
                 hex::decode_into(id, &mut bytes).ok_or_else(bad_digit)?;
-                let (mut ip, mut rest) = ([0; 16], [0; 12]);
+                let (mut ip, mut port_and_offset) = ([0; 16], [0; 12]);
                 ip.copy_from_slice(&bytes[..16]);
-                rest.copy_from_slice(&bytes[16..]);
-                (IpAddr::V6(Ipv6Addr::from(ip)), rest)
+                port_and_offset.copy_from_slice(&bytes[16..]);
+                (IpAddr::V6(Ipv6Addr::from(ip)), port_and_offset)
             }
             _ => return Err(MessageIdError::Length { id: id.to_owned() }),
         };
-        let [p0, p1, p2, p3, offset @ ..] = rest;
+        let [p0, p1, p2, p3, offset @ ..] = port_and_offset;
         let port = i32::from_be_bytes([p0, p1, p2, p3]);
         let port = u16::try_from(port).map_err(|_| MessageIdError::Port {
             id: id.to_owned(),

@@ -293,7 +293,7 @@ pub fn with_namespace<'a>(resource: &'a str, namespace: &str) -> Cow<'a, str> {
     format!("{prefix}{namespace}{NAMESPACE_SEPARATOR}{name}").into()
 }
 
-/// Removes the namespace of a topic or group.
+/// Removes any namespace from a topic or group.
 #[must_use]
 pub fn without_any_namespace(resource: &str) -> Cow<'_, str> {
     if is_system_resource(resource) {

@@ -291,14 +291,15 @@ impl<'a> Iterator for Pairs<'a> {
                 self.rest = &[];
                 return None;
             };
-            let (name, after) = split_around(self.rest, at);
+            let (name, after_separator) = split_around(self.rest, at);
             if self.rest.get(at) == Some(&PAIR_SEPARATOR) {
-                self.rest = after;
+                // A text without a name separator is not a pair.
+                self.rest = after_separator;
                 continue;
             }
-            let (value, rest) = match memchr(PAIR_SEPARATOR, after) {
-                Some(at) => split_around(after, at),
-                None => (after, &[][..]),
+            let (value, rest) = match memchr(PAIR_SEPARATOR, after_separator) {
+                Some(at) => split_around(after_separator, at),
+                None => (after_separator, &[][..]),
             };
             self.rest = rest;
             if !name.is_empty() && !value.is_empty() && name != name::SEAL.as_bytes() {

@@ -105,6 +105,7 @@ mod tests {
 
     use super::*;
 
+    /// A number, and a shared counter of comparisons.
     #[derive(Clone, Eq)]
     struct Counted<'c>(usize, &'c Cell<usize>);
 
@@ -124,8 +125,8 @@ mod tests {
     #[test]
     fn each_of_many_tags_is_compared_with_few_others() {
         let comparisons = Cell::new(0);
-        let all = distinct((0..4000).map(|number| Counted(number % 2000, &comparisons)));
-        assert!(all.iter().map(|one| one.0).eq(0..2000));
+        let unique = distinct((0..4000).map(|number| Counted(number % 2000, &comparisons)));
+        assert!(unique.iter().map(|counted| counted.0).eq(0..2000));
         assert!(comparisons.get() < 20 * 4000);
     }
 }

@@ -176,9 +176,11 @@ mod tests {
 
     #[test]
     fn the_first_of_the_four_properties_counts() {
+        let now_ms = 100;
+        // `None` if no delivery time is requested, and `Some(None)` if the requested time is invalid.
         let due = |text: &str| {
             let text = text.replace('=', "\u{1}").replace(',', "\u{2}");
-            Wish::of(Properties::new(&text)).map(|wish| wish.due_ms(100))
+            Wish::of(Properties::new(&text)).map(|wish| wish.due_ms(now_ms))
         };
         assert_eq!(due("TIMER_OUT_MS=5"), None);
         assert_eq!(

@@ -66,8 +66,8 @@ impl UniqueKeyGenerator {
 
     /// As [`next`](Self::next), but writes into a buffer without allocating.
     pub fn write<'a>(&self, now: i64, buffer: &'a mut [u8; MAX_ID_LEN]) -> &'a str {
-        // The difference is negative only if the clock was set back to before the cached month. After a large step
-        // back, the value wraps when it is cut to 32 bits.
+        // The time since the month's start is negative only if the clock was set back to before the cached month. After
+        // a large step back, the value wraps when it is cut to 32 bits.
         let since_month_start = match now.saturating_sub(self.month_start(now)) {
             since @ 0.. => since,
             since if since > -MAX_BACKWARD_STEP_MS => 0,
@@ -141,6 +141,7 @@ impl UniqueKey {
         let bytes = bytes.get_mut(..key.len() / 2)?;
         hex::decode_into(key, bytes)?;
         let (ip, tail): (IpAddr, &[u8; TAIL_LEN]) = match bytes.len() {
+            // 4 bytes of IPv4 or 16 bytes of IPv6, and the tail.
             16 => (
                 Ipv4Addr::from(*bytes.first_chunk::<4>()?).into(),
                 bytes.last_chunk()?,

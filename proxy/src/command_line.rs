@@ -70,9 +70,9 @@ pub fn run_with_broker(
     host: &Host,
     run_broker: fn(Vec<OsString>) -> ExitCode,
 ) -> ExitCode {
-    let mut args = with_long_options(arguments);
+    let mut raw_arguments = with_long_options(arguments);
     let mut broker_status = None;
-    let proxy_status = program::run(args.clone(), |arguments: Arguments| {
+    let proxy_status = program::run(raw_arguments.clone(), |arguments: Arguments| {
         let file = JsonFile::read(arguments.proxy.json_file.as_deref())?;
         if arguments.proxy.mode.or(file.mode) != Some(ProxyMode::Local) {
             return stringify_error(start(&arguments, file, host));
@@ -82,8 +82,8 @@ pub fn run_with_broker(
                         in the place of --advertise"
                 .to_owned());
         }
-        args.push("--enable-proxy".into());
-        broker_status = Some(run_broker(args));
+        raw_arguments.push("--enable-proxy".into());
+        broker_status = Some(run_broker(raw_arguments));
         Ok(())
     });
     broker_status.unwrap_or(proxy_status)
@@ -109,7 +109,8 @@ fn start(arguments: &Arguments, file: JsonFile, host: &Host) -> Outcome {
         sources.set_key("remotingAccessAddr", address.as_str());
     }
     let config = ProxyConfig::load(&sources)?;
-    if options.prints(&config) {
+    let has_printed_config = options.prints(&config);
+    if has_printed_config {
         return Ok(());
     }
     if *test {
@@ -117,8 +118,8 @@ fn start(arguments: &Arguments, file: JsonFile, host: &Host) -> Outcome {
     }
     let _logging = logging::init(&config.get().logging, "mqproxy")?;
     program::warn_and_raise_limits(&config);
-    // The runtime gets up to 8 threads for blocking work.
-    Ok(program::block_on("proxy", 8, async {
+    let max_blocking_threads = 8;
+    Ok(program::block_on("proxy", max_blocking_threads, async {
         stringify_error(serve(&config, host, started_at).await)
     })?)
 }

@@ -11,7 +11,7 @@ pub(crate) struct Dismissal(watch::Sender<bool>);
 impl Dismissal {
     pub(crate) fn set(&self, is_on: bool) {
         self.0
-            .send_if_modified(|known| std::mem::replace(known, is_on) != is_on);
+            .send_if_modified(|current| std::mem::replace(current, is_on) != is_on);
     }
 
     pub(crate) fn is_on(&self) -> bool {

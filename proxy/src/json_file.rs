@@ -78,10 +78,10 @@ impl JsonFile {
     fn add_scalar(&mut self, name: &str, value: String, origin: &Origin) -> Result<(), String> {
         match name {
             "proxyMode" => {
-                let wrong =
+                let invalid_mode =
                     |_| format!("{origin}: proxyMode={value} is wrong: expected cluster or local");
-                // The argument `true` makes the parsing ignore case.
-                self.mode = Some(ProxyMode::from_str(&value, true).map_err(wrong)?);
+                let ignore_case = true;
+                self.mode = Some(ProxyMode::from_str(&value, ignore_case).map_err(invalid_mode)?);
             }
             "brokerConfigPath" => self.broker_file = Some(value.into()),
             _ => {

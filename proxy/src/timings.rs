@@ -51,7 +51,7 @@ pub struct Timings {
     pub report_interval: Duration,
     /// A client that watches the proxy's health learns of a change within this time.
     pub health_watch: Duration,
-    /// The pause after accepting has failed, for example because the process has no file descriptors left.
+    /// The pause after a failure to accept a connection, for example because the process has no file descriptors left.
     pub accept_backoff: Duration,
     /// The time within which a new connection must send its first byte and complete its TLS handshake.
     pub handshake: Duration,
@@ -94,8 +94,8 @@ pub struct Timings {
     /// A classic client that sends nothing for this long after its last answer probably has no request in flight, so
     /// its connection can be closed safely.
     pub quiet_period: Duration,
-    /// At shutdown, the gateway waits this long for a client to be silent for `quiet_period`. Then it holds back the
-    /// answers, so that the client stops sending, and waits as long again. Finally it stops reading requests.
+    /// At shutdown, the gateway waits this long for a client to be silent for `quiet_period`. Then the gateway holds
+    /// back the answers, so that the client stops sending, and waits as long again. Finally it stops reading requests.
     pub stop_stage: Duration,
 }
 

@@ -58,6 +58,7 @@ pub async fn resolve(address: &str) -> io::Result<SocketAddr> {
 }
 
 fn ipv4_first(found: impl Iterator<Item = SocketAddr>) -> Option<SocketAddr> {
+    // `false` sorts first, and the first of several minima wins.
     found.map(canonical_addr).min_by_key(SocketAddr::is_ipv6)
 }
 

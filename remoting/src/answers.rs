@@ -286,9 +286,10 @@ impl DeferredAnswers {
     }
 
     fn finish(&mut self) {
-        // `false` means "not one-way": a batch does not track that for each answer.
+        // A batch does not track which of its requests are one-way.
+        let is_oneway = false;
         for (code, count) in self.codes.drain(..) {
-            self.latency.record_answer(code, false, count);
+            self.latency.record_answer(code, is_oneway, count);
         }
         send_or_busy(&self.connection, &mut self.frames, &self.requests);
         self.connection.end_in_flight(self.requests.len());
@@ -307,7 +308,7 @@ impl Drop for DeferredAnswers {
     }
 }
 
-/// Encodes an error instead if the answer exceeds the frame limit. A one-way request gets nothing.
+/// Appends `answer` to `frames`, or an error if it exceeds the frame limit. A one-way request gets nothing.
 fn push_command(
     frames: &mut FrameBuffer,
     connection: &Connection,
@@ -393,9 +394,10 @@ fn send_or_busy(connection: &Connection, frames: &mut FrameBuffer, to: &[Request
         push_refusal(frames, connection, *to, response::SYSTEM_BUSY, &remark);
     }
     let outbox_limit = connection.limits().outbox_bytes;
-    // `true` marks the refusals as urgent, so they are queued even if the budget is used up.
+    // Urgent frames are queued even if the budget is used up.
+    let is_urgent = true;
     if connection
-        .queue(frames, outbox_limit + BUSY_SLACK_BYTES, true)
+        .queue(frames, outbox_limit + BUSY_SLACK_BYTES, is_urgent)
         .is_err()
     {
         connection.close(CloseReason::OutboxFull { queued, limit });

@@ -50,5 +50,6 @@ impl Budget {
 #[derive(Debug)]
 pub(crate) struct Budgets {
     pub(crate) partial_frames: Budget,
+    /// For output that is not written yet.
     pub(crate) queued: Budget,
 }

@@ -10,6 +10,7 @@ const CLASSES: [(usize, usize); 3] = [(8 << 10, 32), (64 << 10, 8), (256 << 10, 
 
 pub(crate) const SMALLEST_CLASS: usize = 0;
 pub(crate) const LARGEST_CLASS: usize = CLASSES.len() - 1;
+const MAX_POOLED_CAPACITY: usize = 2 * size_of_class(LARGEST_CLASS);
 
 thread_local! {
     static POOL: RefCell<[Vec<BytesMut>; CLASSES.len()]> = const { RefCell::new([Vec::new(), Vec::new(), Vec::new()]) };
@@ -26,8 +27,8 @@ pub(crate) const fn size_of_class(class: usize) -> usize {
 
 /// The smallest class whose buffers are larger than `capacity`, or else the largest class.
 pub(crate) fn class_above(capacity: usize) -> usize {
-    let below = CLASSES.iter().filter(|(size, _)| *size <= capacity);
-    below.count().min(LARGEST_CLASS)
+    let too_small = CLASSES.iter().filter(|(size, _)| *size <= capacity);
+    too_small.count().min(LARGEST_CLASS)
 }
 
 pub(crate) fn take(class: usize) -> BytesMut {
@@ -40,7 +41,7 @@ pub(crate) fn take(class: usize) -> BytesMut {
 /// if the pool is full.
 pub(crate) fn recycle(mut buffer: BytesMut) {
     buffer.clear();
-    if buffer.capacity() > 2 * CLASSES[LARGEST_CLASS].0 {
+    if buffer.capacity() > MAX_POOLED_CAPACITY {
         return;
     }
     // `try_reclaim` recovers the space of frames that were split off and dropped. That may raise the capacity, so the
@@ -49,9 +50,7 @@ pub(crate) fn recycle(mut buffer: BytesMut) {
         let (size, max_pooled) = CLASSES[class];
         if buffer.try_reclaim(size) {
             POOL.with_borrow_mut(|pool| {
-                if pool[class].len() < max_pooled
-                    && buffer.capacity() <= 2 * CLASSES[LARGEST_CLASS].0
-                {
+                if pool[class].len() < max_pooled && buffer.capacity() <= MAX_POOLED_CAPACITY {
                     pool[class].push(buffer);
                 }
             });

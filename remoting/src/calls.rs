@@ -1,6 +1,6 @@
 //! The table of the calls on one connection.
 //!
-//! A caller adds a call with `begin`, and removes it with `poll` once it has ended, or with `forget`. The connection
+//! A caller adds a call with `begin`. `poll` removes a call that has ended, and `forget` any call. The connection
 //! ends a call with its answer (`deliver_answers`), at its deadline (`expire_calls`), or when it closes (`end_all`).
 //! The connection has one timer, set to the earliest deadline. When the timer fires, all waiting calls are scanned for
 //! the next deadline.
@@ -55,7 +55,7 @@ struct Table {
     /// Calls without an outcome.
     waiting: usize,
     last_opaque: i32,
-    /// When the first call after the last received bytes began. This time and `silent_since` are microseconds after
+    /// The start of the first call since bytes last arrived. This time and `silent_since` are microseconds after
     /// `Calls::base`.
     unanswered_since: u64,
     /// The start of the silence that counts towards the dead-peer timeout. `None` until a call times out.
@@ -175,6 +175,7 @@ impl Calls {
         waker: Option<Waker>,
         now: Instant,
     ) -> Result<i32, BeginError> {
+        // A timeout so long that it overflows counts as a year.
         let deadline = now
             .checked_add(timeout)
             .unwrap_or(now + Duration::from_secs(86_400 * 365));
@@ -191,7 +192,9 @@ impl Calls {
         if table.occupied >= limit {
             return Err(BeginError::TooMany);
         }
-        if table.unanswered_since <= self.last_received.load(Ordering::Relaxed) {
+        let is_first_call_since_received =
+            table.unanswered_since <= self.last_received.load(Ordering::Relaxed);
+        if is_first_call_since_received {
             table.unanswered_since = self.micros_since_base(now);
         }
         let opaque = table.free_opaque();
@@ -354,8 +357,10 @@ impl Calls {
 mod tests {
     use super::*;
 
-    fn begin(calls: &Calls, ms: u64) -> i32 {
-        match calls.begin(105, Duration::from_millis(ms), 1000, None, Instant::now()) {
+    fn begin(calls: &Calls, timeout_ms: u64) -> i32 {
+        let (code, max_calls) = (105, 1000);
+        let time_limit = Duration::from_millis(timeout_ms);
+        match calls.begin(code, time_limit, max_calls, None, Instant::now()) {
             Ok(opaque) => opaque,
             Err(_) => panic!("refused"),
         }
@@ -369,6 +374,7 @@ mod tests {
         }
     }
 
+    /// Delivers an answer. Returns its opaque if no call waits for it, and else an empty list.
     fn answer(calls: &Calls, opaque: i32) -> Vec<i32> {
         let mut answer = Box::new(Command::request(0));
         answer.opaque = opaque;
@@ -401,44 +407,44 @@ mod tests {
         assert_eq!((calls.next_deadline(), calls.len()), (Some(late), 2));
     }
 
-    const SILENCE: Duration = Duration::from_secs(25);
+    const DEAD_PEER_TIMEOUT: Duration = Duration::from_secs(25);
 
     /// Ends due calls when the timer would fire, as the connection's task does. Returns whether the peer is
     /// considered dead.
-    async fn dead_at_next_look(calls: &Calls) -> bool {
+    async fn is_dead_at_next_check(calls: &Calls) -> bool {
         tokio::time::sleep_until(calls.next_deadline().unwrap()).await;
-        calls.expire_calls(Some(SILENCE), timeout)
+        calls.expire_calls(Some(DEAD_PEER_TIMEOUT), timeout)
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_peer_is_dead_when_it_was_silent_for_the_longest_time_since_a_request() {
         let calls = Calls::new();
         tokio::time::advance(Duration::from_secs(600)).await;
-        // The time starts with the request, not with the last received bytes.
+        // The silence starts with the request, not with the last received bytes.
         let asked = Instant::now();
         begin(&calls, 3000);
-        assert!(!dead_at_next_look(&calls).await);
-        // Further requests do not restart the time.
+        assert!(!is_dead_at_next_check(&calls).await);
+        // Further requests do not restart the silence.
         begin(&calls, 3000);
-        assert!(!dead_at_next_look(&calls).await);
-        assert!(dead_at_next_look(&calls).await);
-        assert_eq!(asked.elapsed().as_secs(), SILENCE.as_secs());
+        assert!(!is_dead_at_next_check(&calls).await);
+        assert!(is_dead_at_next_check(&calls).await);
+        assert_eq!(asked.elapsed().as_secs(), DEAD_PEER_TIMEOUT.as_secs());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_peer_that_sends_anything_or_may_take_longer_is_alive() {
         let calls = Calls::new();
         begin(&calls, 3000);
-        assert!(!dead_at_next_look(&calls).await);
+        assert!(!is_dead_at_next_check(&calls).await);
         tokio::time::advance(Duration::from_secs(12)).await;
         calls.record_received();
-        assert!(!dead_at_next_look(&calls).await);
-        assert!(calls.next_deadline().is_none(), "nothing is asked any more");
-        // A request with a time-out of a minute: no call has timed out.
+        assert!(!is_dead_at_next_check(&calls).await);
+        assert!(calls.next_deadline().is_none(), "no call is waiting");
+        // A long silence proves nothing until a call has timed out, which this one does after a minute.
         begin(&calls, 60_000);
         tokio::time::advance(Duration::from_secs(59)).await;
-        assert!(!calls.expire_calls(Some(SILENCE), timeout));
-        assert!(dead_at_next_look(&calls).await);
+        assert!(!calls.expire_calls(Some(DEAD_PEER_TIMEOUT), timeout));
+        assert!(is_dead_at_next_check(&calls).await);
     }
 
     #[tokio::test(start_paused = true)]
@@ -448,11 +454,11 @@ mod tests {
         begin(&calls, 25_000);
         tokio::time::advance(Duration::from_secs(5)).await;
         calls.record_received();
-        assert!(!dead_at_next_look(&calls).await);
+        assert!(!is_dead_at_next_check(&calls).await);
         begin(&calls, 1000);
-        assert!(!dead_at_next_look(&calls).await);
-        assert!(dead_at_next_look(&calls).await);
-        assert_eq!(begun.elapsed().as_secs(), 5 + SILENCE.as_secs());
+        assert!(!is_dead_at_next_check(&calls).await);
+        assert!(is_dead_at_next_check(&calls).await);
+        assert_eq!(begun.elapsed().as_secs(), 5 + DEAD_PEER_TIMEOUT.as_secs());
     }
 
     #[tokio::test]
@@ -477,10 +483,10 @@ mod tests {
             }
             assert!(outcome(&calls, opaque).is_pending());
             assert!(answer(&calls, opaque).is_empty());
-            let Poll::Ready(Some(Ok(own))) = outcome(&calls, opaque) else {
+            let Poll::Ready(Some(Ok(delivered))) = outcome(&calls, opaque) else {
                 panic!("no answer")
             };
-            assert_eq!(own.opaque, opaque);
+            assert_eq!(delivered.opaque, opaque);
             // A second answer, and an answer to a call that was given up, match no call.
             assert_eq!(answer(&calls, opaque), [opaque]);
         }

@@ -309,15 +309,15 @@ impl CatalogClient {
             let answer = self.call(&address, request, METADATA_TIMEOUT).await;
             (address, answer)
         };
+        let ask_now = |address: String| ask(address, false);
+        let ask_after_backoff = |address: String| ask(address, true);
         let addresses = self.servers.addresses();
         let mut awaiting_first_answer: BTreeSet<String> = addresses.iter().cloned().collect();
-        let mut calls: FuturesUnordered<_> = addresses
-            .into_iter()
-            .map(|address| ask(address, false))
-            .collect();
+        let mut calls: FuturesUnordered<_> = addresses.into_iter().map(ask_now).collect();
         // `causes` says for each address why it was not taken as the leader, for the error message.
-        let (mut causes, mut has_raft_member, mut has_unsupported) =
-            (BTreeMap::new(), false, false);
+        let mut causes = BTreeMap::new();
+        let mut has_raft_member = false;
+        let mut has_server_without_catalog = false;
         while !awaiting_first_answer.is_empty()
             && let Some((address, answer)) = calls.next().await
         {
@@ -331,18 +331,18 @@ impl CatalogClient {
                 }
                 Ok(Ok(metadata)) => {
                     has_raft_member = true;
-                    if let Some(named) = metadata.controller_leader_address.map(String::from)
-                        && !causes.contains_key(&named)
-                        && awaiting_first_answer.insert(named.clone())
+                    if let Some(named_leader) = metadata.controller_leader_address.map(String::from)
+                        && !causes.contains_key(&named_leader)
+                        && awaiting_first_answer.insert(named_leader.clone())
                     {
-                        calls.push(ask(named, false));
+                        calls.push(ask_now(named_leader));
                     }
-                    calls.push(ask(address.clone(), true));
+                    calls.push(ask_after_backoff(address.clone()));
                     format!("{address} does not lead")
                 }
                 Ok(Err(error)) => format!("{address}: {error}"),
                 Err(refusal) => {
-                    has_unsupported |= refusal.reason == Reason::Unsupported;
+                    has_server_without_catalog |= refusal.reason == Reason::Unsupported;
                     refusal.remark.clone()
                 }
             };
@@ -350,7 +350,7 @@ impl CatalogClient {
             causes.insert(address, cause);
         }
         let causes = Vec::from_iter(causes.into_values()).join("; ");
-        if has_unsupported && !has_raft_member {
+        if has_server_without_catalog && !has_raft_member {
             return Err(Refusal::new(Reason::Unsupported, causes));
         }
         let remark = format!(

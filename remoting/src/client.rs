@@ -226,13 +226,13 @@ impl Client {
         if let Some(connection) = peer.live_connection() {
             return Ok(connection);
         }
-        if let Some((at, reason)) = &*peer.last_failure.lock() {
+        if let Some((failed_at, reason)) = &*peer.last_failure.lock() {
             let config = &self.inner.config;
-            let wait = config
+            let backoff = config
                 .backoff_min
                 .saturating_mul(1 << state.backoff_doublings.min(16))
                 .min(config.backoff_max);
-            let wait = wait.saturating_sub(at.elapsed());
+            let wait = backoff.saturating_sub(failed_at.elapsed());
             if !wait.is_zero() {
                 return Err(CallError::BackingOff {
                     addr: peer.addr.clone(),
@@ -344,7 +344,7 @@ impl Inner {
             return peer.clone();
         }
         let addr: Arc<str> = addr.into();
-        let peer = || {
+        let new_peer = || {
             Arc::new(Peer {
                 addr: addr.clone(),
                 live_connection: Mutex::default(),
@@ -352,7 +352,10 @@ impl Inner {
                 last_failure: Mutex::default(),
             })
         };
-        self.peers.entry(addr.clone()).or_insert_with(peer).clone()
+        self.peers
+            .entry(addr.clone())
+            .or_insert_with(new_peer)
+            .clone()
     }
 
     fn live_connection(&self, addr: &str) -> Option<Connection> {
@@ -369,13 +372,15 @@ impl Inner {
     /// The last connect error, if it is recent. It is more informative than the timeout of the current attempt.
     fn recent_failure(&self, addr: &str) -> Option<CallError> {
         let peer = self.peer(addr);
-        let (at, reason) = peer.last_failure.lock().clone()?;
-        (at.elapsed() < self.config.backoff_max.saturating_mul(2)).then(|| CallError::Connect {
+        let (failed_at, reason) = peer.last_failure.lock().clone()?;
+        let is_recent = failed_at.elapsed() < self.config.backoff_max.saturating_mul(2);
+        is_recent.then(|| CallError::Connect {
             addr: addr.into(),
             reason,
         })
     }
 
+    /// The address to dial instead of `addr`, if a server in this process advertises `addr`.
     fn listening_address(&self, addr: &str) -> Option<SocketAddr> {
         match self.opener.get() {
             Some(opener) if !opener.uses_local_addresses() => None,
@@ -388,6 +393,7 @@ impl Inner {
         addr: &Arc<str>,
         lookup: &mut DnsLookup,
     ) -> Result<Connection, Arc<str>> {
+        // Yields the stream, the peer's address and the local address.
         let connecting = async {
             if let Some(pipe) = self.dialer.as_ref().and_then(|dial| dial(addr)) {
                 let peer = addr.parse().unwrap_or(in_memory::PLACEHOLDER_ADDRESS);

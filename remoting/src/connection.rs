@@ -206,7 +206,8 @@ impl Connection {
         if frames.is_empty() {
             return Ok(());
         }
-        self.queue(frames, self.shared.params.limits.outbox_bytes, false)
+        let urgent = false;
+        self.queue(frames, self.shared.params.limits.outbox_bytes, urgent)
     }
 
     /// Moves `frames` to the outbox. Fails if the connection would then have more than `limit` unwritten bytes. Also
@@ -285,7 +286,8 @@ impl Connection {
         mut request: Command,
         timeout: Duration,
     ) -> Result<PendingCall, CallError> {
-        let pending = self.register_call(request.code, timeout, None, Instant::now())?;
+        let waker = None;
+        let pending = self.register_call(request.code, timeout, waker, Instant::now())?;
         request.opaque = pending.opaque;
         request.flag &= !(FLAG_RESPONSE | FLAG_ONEWAY);
         self.push_request(&mut request)?;
@@ -293,7 +295,7 @@ impl Connection {
     }
 
     /// As [`start_call`](Self::start_call), but encodes the header and body directly into the outbox. The timeout
-    /// starts at `now`. The task of `cx` is woken when the call ends, even if it has not polled the future.
+    /// starts at `now`. The waker of `cx` is woken when the call ends, even if the future has not been polled.
     pub fn start_call_with<'h>(
         &self,
         code: i32,
@@ -322,7 +324,8 @@ impl Connection {
             let allowed = if len > limits.max_frame_len {
                 Err(self.too_long_error(len))
             } else {
-                self.check_capacity(before, len, limits.outbox_bytes, false)
+                let urgent = false;
+                self.check_capacity(before, len, limits.outbox_bytes, urgent)
             };
             if let Err(error) = allowed {
                 outbox.truncate(before);
@@ -366,7 +369,7 @@ impl Connection {
     /// `None` if each request states its own encoding.
     fn request_encoding(&self, code: i32) -> Option<SerializeType> {
         match self.shared.params.request_encoding {
-            // A binary header has 16 bits for the code.
+            // A binary header has only 16 bits for the code.
             _ if i16::try_from(code).is_err() => Some(SerializeType::Json),
             RequestEncoding::AsIs => None,
             RequestEncoding::Always(serialize) => Some(serialize),
@@ -481,7 +484,8 @@ impl Connection {
 
     pub(crate) fn end_in_flight(&self, requests: usize) {
         let before = self.shared.in_flight.fetch_sub(requests, Ordering::AcqRel);
-        if before == requests && self.shared.draining.load(Ordering::Acquire) {
+        let were_the_last = before == requests;
+        if were_the_last && self.shared.draining.load(Ordering::Acquire) {
             self.wake_task();
         }
     }

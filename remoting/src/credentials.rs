@@ -47,8 +47,9 @@ impl Credentials {
     pub fn are(&self, access_key: &str, secret_key: &str) -> bool {
         // The secret itself is not stored, so compare signatures: sign a sample with the given secret, and verify the
         // signature with the stored key.
-        let signature = SigningKey::new(secret_key).sign([], access_key.as_bytes());
-        let is_same_secret = self.key.verify([], access_key.as_bytes(), &signature);
+        let sample = access_key.as_bytes();
+        let signature = SigningKey::new(secret_key).sign([], sample);
+        let is_same_secret = self.key.verify([], sample, &signature);
         is_same_secret && self.access_key == access_key
     }
 }
@@ -116,6 +117,9 @@ mod tests {
         let key = SigningKey::new("12345678");
         let signed = key.sign([(ACCESS_KEY, "user"), (SECURITY_TOKEN, "token")], b"");
         assert_eq!(request.ext.get(SIGNATURE), Some(&*signed));
-        assert!(!format!("{account:?}").contains("12345678"), "a secret");
+        assert!(
+            !format!("{account:?}").contains("12345678"),
+            "`Debug` shows the secret"
+        );
     }
 }

@@ -19,12 +19,12 @@ pub enum CloseReason {
         /// The idle time that ran out.
         after: Duration,
     },
-    /// Bytes waited to be written and the peer accepted none.
+    /// The peer accepted none of the queued bytes for too long.
     #[error("the peer took none of {waiting} waiting bytes for {}", format_duration(*.after))]
     WriteStall {
         /// The time without progress.
         after: Duration,
-        /// Bytes that waited.
+        /// The number of queued bytes.
         waiting: usize,
     },
     /// A frame was not complete in time.
@@ -51,7 +51,7 @@ pub enum CloseReason {
     /// The connection's outbox exceeded its limit.
     #[error("{queued} bytes wait for the peer, {limit} are allowed")]
     OutboxFull {
-        /// Bytes that waited.
+        /// The number of queued bytes.
         queued: usize,
         /// The limit.
         limit: usize,
@@ -91,26 +91,26 @@ pub enum SendError {
         /// Why the connection ended.
         reason: CloseReason,
     },
-    /// Too much waits to be written to this peer.
+    /// This peer's outbox is full.
     #[error("{queued} bytes wait for {peer} to take them, {limit} are allowed")]
     OutboxFull {
         /// The other side.
         peer: SocketAddr,
-        /// Bytes waiting.
+        /// The number of queued bytes.
         queued: usize,
-        /// Bytes that may wait.
+        /// The outbox's limit, in bytes.
         limit: usize,
     },
-    /// Too much waits to be written to all peers together, and some of it is for this peer.
+    /// The outboxes of all peers together have reached their limit, and this peer's outbox is not empty.
     #[error(
         "{queued} bytes wait for all peers together, {limit} are allowed; some already wait for {peer}"
     )]
     AllFull {
         /// The other side.
         peer: SocketAddr,
-        /// Bytes waiting for all.
+        /// The number of bytes in all outboxes.
         queued: usize,
-        /// Bytes that may wait for all.
+        /// The limit for all outboxes together, in bytes.
         limit: usize,
     },
     /// The frame is longer than a peer accepts.
@@ -120,7 +120,7 @@ pub enum SendError {
         peer: SocketAddr,
         /// Length of the frame.
         len: usize,
-        /// Longest frame.
+        /// The maximum length of a frame.
         limit: usize,
     },
 }

@@ -57,20 +57,20 @@ impl FrameBuffer {
 
     /// Appends a command. Copies its body if it is short, shares it otherwise. Returns the frame's length.
     pub fn push(&mut self, command: &Command) -> usize {
-        let head = self.push_head(command.body.len(), |out| command.encode_head(out));
+        let head_len = self.push_head(command.body.len(), |out| command.encode_head(out));
         self.push_body(&command.body);
-        head + command.body.len()
+        head_len + command.body.len()
     }
 
     /// Appends a command whose body continues with the slices in `body`. Returns the frame's length.
     pub fn push_with_slices(&mut self, command: &Command, body: &[Bytes]) -> usize {
         let body_len = command.body.len() + body.iter().map(Bytes::len).sum::<usize>();
-        let head = self.push_head(body_len, |out| command.encode_head_for(out, body_len));
+        let head_len = self.push_head(body_len, |out| command.encode_head_for(out, body_len));
         self.push_body(&command.body);
         for slice in body {
             self.push_body(slice);
         }
-        head + body_len
+        head_len + body_len
     }
 
     /// Appends an answer from its parts, without building a [`Command`]. Returns the frame's length.
@@ -83,13 +83,13 @@ impl FrameBuffer {
         body: &[Bytes],
     ) -> usize {
         let body_len = body.iter().map(Bytes::len).sum();
-        let head = self.push_head(body_len, |out| {
+        let head_len = self.push_head(body_len, |out| {
             encode_answer_head(out, to.serialize, to.opaque, code, remark, header, body_len);
         });
         for slice in body {
             self.push_body(slice);
         }
-        head + body_len
+        head_len + body_len
     }
 
     /// Appends a request from its parts, without building a [`Command`]. Copies its body if it is short, shares it
@@ -102,11 +102,11 @@ impl FrameBuffer {
         header: &impl Header<'h>,
         body: &Bytes,
     ) -> usize {
-        let head = self.push_head(body.len(), |out| {
+        let head_len = self.push_head(body.len(), |out| {
             encode_request_head(out, serialize, code, opaque, header, body.len());
         });
         self.push_body(body);
-        head + body.len()
+        head_len + body.len()
     }
 
     /// Appends frames that are already encoded.
@@ -209,6 +209,7 @@ impl FrameBuffer {
         used
     }
 
+    /// Removes the first `written` bytes.
     pub(crate) fn advance(&mut self, mut written: usize) {
         debug_assert!(written <= self.len);
         self.len -= written;

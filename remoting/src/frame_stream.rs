@@ -201,6 +201,7 @@ impl FrameStream {
     /// Writes the queued frames, shuts down the write half, and discards input until the peer closes too. Dropping a
     /// socket with unread input would reset the connection, and lose the bytes not yet sent.
     pub async fn close(mut self) {
+        // Undo any `reset_on_drop`.
         set_reset_on_close(&self.stream, false);
         poll_fn(|cx| self.poll_flush(cx)).await;
         let _ = self.stream.shutdown().await;

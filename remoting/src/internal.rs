@@ -90,8 +90,9 @@ mod tests {
 
     #[tokio::test]
     async fn what_arrives_for_any_client_counts_to_one_limit() {
-        let shared = SharedOutbox::new(0);
-        // As if the other clients had used all but 1 MiB.
+        let outbox_limit = 0;
+        let shared = SharedOutbox::new(outbox_limit);
+        // As if other clients had used all but 1 MiB of the budget for partial frames. The frame below has 4 MiB.
         assert!(
             shared
                 .0

@@ -24,8 +24,8 @@ pub(crate) struct HistogramKey {
 /// Latencies of all requests of a server.
 #[derive(Debug)]
 pub struct Latencies {
-    /// Indexed by the fields of `HistogramKey`. Most combinations never occur, so each histogram is allocated on first
-    /// use.
+    /// Indexed by the fields of `HistogramKey`, with `oneway` and `is_long_poll` in the two lowest bits. Most
+    /// combinations never occur, so each histogram is allocated on first use.
     histograms: Box<[OnceLock<Box<Histogram>>]>,
 }
 
@@ -179,7 +179,7 @@ impl LatencyRecorder {
             is_long_poll: false,
         };
         match &mut self.pending {
-            Some((known, count)) if *known == key => *count += 1,
+            Some((pending_key, count)) if *pending_key == key => *count += 1,
             _ => {
                 self.flush();
                 self.pending = Some((key, 1));
@@ -265,19 +265,26 @@ mod tests {
     #[test]
     fn a_row_of_the_same_is_counted_once_it_ends() {
         let latencies = Arc::new(Latencies::default());
-        let mut tally = LatencyRecorder::new(Some(latencies.clone()));
-        tally.request = request::SEND_MESSAGE_V2;
-        for code in [0, 0, 14] {
-            tally.record_answer(code, false);
+        let mut recorder = LatencyRecorder::new(Some(latencies.clone()));
+        recorder.request = request::SEND_MESSAGE_V2;
+        let oneway = false;
+        for code in [
+            response::SUCCESS,
+            response::SUCCESS,
+            response::SERVICE_NOT_AVAILABLE,
+        ] {
+            recorder.record_answer(code, oneway);
         }
         let counts = || -> Vec<u64> {
             let list = latencies.list();
-            list.iter().map(|of| of.classes.iter().sum()).collect()
+            list.iter()
+                .map(|latency| latency.classes.iter().sum())
+                .collect()
         };
         assert_eq!(counts(), [2]);
-        tally.flush();
+        recorder.flush();
         assert_eq!(counts(), [2, 1]);
-        tally.flush();
+        recorder.flush();
         assert_eq!(counts(), [2, 1]);
     }
 }

@@ -23,6 +23,7 @@ pub fn is_machine_name(host: &str) -> bool {
 /// The addresses of `host:port`. Empty if the name is unknown at the moment.
 pub async fn look_up(address: &str) -> Vec<IpAddr> {
     let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(address)).await;
+    // A timeout and a failed lookup both give no addresses.
     let found = found.into_iter().flatten().flatten();
     found.map(|address| address.ip()).collect()
 }

@@ -30,6 +30,7 @@ pub(crate) struct Reader {
     buffer: BytesMut,
     /// The size class of the next buffer from `buffer_pool`. It adapts to how much the peer sends at a time.
     size_class: usize,
+    /// The number of consecutive reads that filled little of the buffer.
     small_reads: u8,
     /// Length of the incomplete frame at the front of the buffer, as far as known.
     next_frame_len: usize,
@@ -60,16 +61,17 @@ impl Reader {
         let size = buffer_pool::size_of_class(self.size_class);
         let buffered = self.buffer.len();
         let spare = self.buffer.capacity() - buffered;
+        // The bytes that the next frame still lacks.
         let missing = self.next_frame_len.saturating_sub(buffered).max(1);
+        let is_cheap_to_copy = buffered < size / 4;
+        let has_little_room = spare < size / 2;
         if self.next_frame_len > buffer_pool::size_of_class(buffer_pool::LARGEST_CLASS) {
             // For a frame larger than any pooled buffer, grow the buffer only when it is full. A peer that merely
             // announces a large frame therefore gets no memory for it.
             if spare == 0 {
                 self.grow_to(self.next_frame_len.min((4 * buffered).max(1 << 20)))?;
             }
-        } else if spare < missing || buffered < size / 4 && spare < size / 2 {
-            // Switch to a fresh buffer if the rest of the frame does not fit, or if little room is left and the
-            // buffered bytes are cheap to copy.
+        } else if spare < missing || (is_cheap_to_copy && has_little_room) {
             let class = if self.next_frame_len > size {
                 self.size_class + 1
             } else {
@@ -204,7 +206,8 @@ mod tests {
 
     fn frame(number: u32, len: usize) -> Vec<u8> {
         let mut frame = ((len - 4) as u32).to_be_bytes().to_vec();
-        frame.extend_from_slice(&[0, 0, 0, 0]);
+        let zero_header_len = [0, 0, 0, 0];
+        frame.extend_from_slice(&zero_header_len);
         frame.append(&mut number.to_be_bytes().repeat(len / 4));
         frame.truncate(len);
         frame
@@ -239,13 +242,13 @@ mod tests {
                 while let Some(frame) = reader.next_frame().expect("a frame") {
                     assert!(frame == frames[found], "frame {found} of round {round}");
                     found += 1;
-                    // Some frames are kept for long, some for a short time.
+                    // Keep some frames alive for a while, since they share the memory of the reader's buffers.
                     if random.below(4) == 0 {
                         kept.push(frame);
                     }
                 }
                 if random.below(3) == 0 {
-                    reader.shrink_when_idle().expect("room to rest");
+                    reader.shrink_when_idle().expect("the budget has room");
                 }
                 if random.below(5) == 0 {
                     kept.clear();
@@ -262,6 +265,7 @@ mod tests {
             partial_frames: Budget::new(3 << 20),
             queued: Budget::new(0),
         });
+        // Returns a reader that has received all but the last byte of a frame.
         let begin = |len: usize| {
             let mut reader = Reader::new(16 << 20, budgets.clone());
             let bytes = frame(1, len);
@@ -276,7 +280,7 @@ mod tests {
             }
             Ok(reader)
         };
-        let small = begin(10_000).expect("free");
+        let small = begin(10_000).expect("a small frame needs no budget");
         assert_eq!(budgets.partial_frames.used(), 0);
         let middle = begin(200_000).expect("room");
         assert!(

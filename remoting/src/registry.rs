@@ -62,6 +62,7 @@ impl Registry {
             id: self.next_id.fetch_add(1, Ordering::Relaxed),
             peer,
             local,
+            // The index of the server's first listening address.
             listener: 0,
             limits: self.limits.clone(),
             budgets: self.budgets.clone(),
@@ -154,6 +155,7 @@ pub(crate) struct RegistrationGuard {
 
 impl Drop for RegistrationGuard {
     fn drop(&mut self) {
+        // `end` refuses all later frames and calls. `set_ended` below wakes the tasks that wait for the end.
         self.connection.end(&CloseReason::Shutdown);
         {
             let mut entries = self.registry.entries.lock();
@@ -172,13 +174,13 @@ impl Entry {
         let received = shared.received_bytes.load(Ordering::Relaxed);
         let sent = shared.sent_bytes.load(Ordering::Relaxed);
         let frames = shared.frames.load(Ordering::Relaxed);
-        let waiting = self.connection.queued_bytes();
+        let queued_bytes = self.connection.queued_bytes();
         let has_partial_frame = shared.has_partial_frame.load(Ordering::Relaxed);
 
         if received != self.received_bytes || sent != self.sent_bytes {
             self.idle_since = now;
         }
-        if sent != self.sent_bytes || waiting == 0 {
+        if sent != self.sent_bytes || queued_bytes == 0 {
             self.write_stalled_since = now;
         }
         if frames != self.frames || !has_partial_frame {
@@ -190,7 +192,7 @@ impl Entry {
         if has_elapsed(self.write_stalled_since, limits.write_stall) {
             Some(CloseReason::WriteStall {
                 after: limits.write_stall,
-                waiting,
+                waiting: queued_bytes,
             })
         } else if has_elapsed(self.frame_incomplete_since, limits.frame_time) {
             Some(CloseReason::SlowFrame {

@@ -31,8 +31,9 @@ use crate::task::Task;
 use crate::tls::{Acceptor, ServerTls, TlsMode};
 
 const BACKLOG: i32 = 1024;
-/// The initial and maximum backoff after `accept` fails, for example because the process has no file descriptors left.
-const ACCEPT_BACKOFF: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
+/// The first pause after `accept` fails, for example because the process has no file descriptors left.
+const MIN_ACCEPT_BACKOFF: Duration = Duration::from_millis(5);
+const MAX_ACCEPT_BACKOFF: Duration = Duration::from_secs(1);
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// gRPC clients on the wrong port reconnect constantly, so the warning about them is rate-limited.
 const GRPC_LOG_INTERVAL: Duration = Duration::from_secs(600);
@@ -236,11 +237,11 @@ impl ServerHandle {
 
 impl<S: Service> Inner<S> {
     async fn accept_loop(self: &Arc<Self>, listener_index: usize, listener: &Listener) {
-        let mut backoff = ACCEPT_BACKOFF.0;
+        let mut backoff = MIN_ACCEPT_BACKOFF;
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => {
-                    backoff = ACCEPT_BACKOFF.0;
+                    backoff = MIN_ACCEPT_BACKOFF;
                     let peer = canonical_addr(peer);
                     if let Err(error) = self.spawn_connection(listener_index, stream, peer) {
                         tracing::debug!(%peer, %error, "connection lost as it was accepted");
@@ -251,7 +252,7 @@ impl<S: Service> Inner<S> {
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept connections, next attempt in {} ms", backoff.as_millis());
                     tokio::time::sleep(backoff).await;
-                    backoff = (backoff * 2).min(ACCEPT_BACKOFF.1);
+                    backoff = (backoff * 2).min(MAX_ACCEPT_BACKOFF);
                 }
             }
         }
@@ -259,25 +260,25 @@ impl<S: Service> Inner<S> {
 
     fn spawn_connection(
         self: &Arc<Self>,
-        listener: usize,
+        listener_index: usize,
         stream: TcpStream,
         peer: SocketAddr,
     ) -> io::Result<()> {
         stream.set_nodelay(true)?;
         let local = canonical_addr(stream.local_addr()?);
-        let (connection, registration) = self.admit(listener, peer, local)?;
+        let (connection, registration) = self.admit(listener_index, peer, local)?;
         tokio::spawn(self.clone().serve(connection, registration, stream));
         Ok(())
     }
 
     fn admit(
         &self,
-        listener: usize,
+        listener_index: usize,
         peer: SocketAddr,
         local: SocketAddr,
     ) -> io::Result<(Connection, RegistrationGuard)> {
         let connection = Connection::new(ConnectionParams {
-            listener,
+            listener: listener_index,
             latencies: self.latencies.get().cloned(),
             requires_certificate: self.tls.mode == TlsMode::Enforcing
                 && verifies_clients(&self.tls),
@@ -362,7 +363,9 @@ impl<S: Service> Inner<S> {
 
 impl<S: Service> AcceptPipe for Inner<S> {
     fn accept_pipe(self: Arc<Self>, pipe: DuplexStream, peer: SocketAddr) -> io::Result<()> {
-        let (connection, registration) = self.admit(0, peer, in_memory::PLACEHOLDER_ADDRESS)?;
+        let first_listener = 0;
+        let (connection, registration) =
+            self.admit(first_listener, peer, in_memory::PLACEHOLDER_ADDRESS)?;
         let service = self.service.clone();
         tokio::spawn(async move {
             Task::new(connection, service, SocketOrPipe::Right(pipe))

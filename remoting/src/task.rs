@@ -124,6 +124,7 @@ impl<S: Service> Task<S> {
                 .await
                 .unwrap_or_else(|panic| report_panic(&self.connection, &*panic));
             let connection = self.connection;
+            // The process has not crashed, so close normally.
             set_reset_on_close(&self.io.stream, false);
             self.io.flush_before_close(&connection).await;
             // After a graceful shutdown, as opposed to a forced `close`, give the client time to read the last answers.
@@ -236,10 +237,10 @@ impl<S: Service> Task<S> {
         };
         let shared = &connection.shared;
         if !io.received_answers.is_empty() {
-            let stray = |answer: &Command| log_stray_answer(connection, answer);
+            let on_stray = |answer: &Command| log_stray_answer(connection, answer);
             shared
                 .calls
-                .deliver_answers(&mut io.received_answers, &mut io.wakers, stray);
+                .deliver_answers(&mut io.received_answers, &mut io.wakers, on_stray);
         }
         shared.frames.fetch_add(frames, Ordering::Relaxed);
         shared
@@ -458,8 +459,8 @@ impl Io {
     ) -> Poll<io::Result<()>> {
         while !self.output.is_empty() {
             let mut slices = [IoSlice::new(&[]); MAX_SLICES];
-            let used = self.output.slices(&mut slices);
-            let written = match slices.get(..used) {
+            let slice_count = self.output.slices(&mut slices);
+            let written = match slices.get(..slice_count) {
                 Some([slice]) => Pin::new(&mut self.stream).poll_write(cx, slice),
                 Some(many) => Pin::new(&mut self.stream).poll_write_vectored(cx, many),
                 None => return Poll::Ready(Ok(())),
@@ -528,7 +529,7 @@ impl Io {
         cx: &mut Context<'_>,
     ) -> Option<Duration> {
         let dead_peer_timeout = connection.dead_peer_timeout();
-        let mut dead = false;
+        let mut is_peer_dead = false;
         while let Some(deadline) = connection.shared.calls.next_deadline() {
             let timer = match &mut self.timer {
                 Some(timer) => {
@@ -542,7 +543,7 @@ impl Io {
             if timer.as_mut().poll(cx).is_pending() {
                 break;
             }
-            dead |= connection
+            is_peer_dead |= connection
                 .shared
                 .calls
                 .expire_calls(dead_peer_timeout, |due| CallError::Timeout {
@@ -551,7 +552,7 @@ impl Io {
                     timeout: due.timeout,
                 });
         }
-        dead_peer_timeout.filter(|_| dead)
+        dead_peer_timeout.filter(|_| is_peer_dead)
     }
 }
 

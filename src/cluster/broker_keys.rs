@@ -55,12 +55,13 @@ impl ClusterBuilder {
         plan: &BrokerPlan<'_>,
         access: StoreAccess,
     ) -> Result<Config<BrokerConfig>, ClusterError> {
+        // 0 for a master, 1 for its first slave, and so on. `self.brokers` is the number of sets.
+        let broker_id = plan.index / self.brokers;
         let sources = BrokerSources {
             program: Program::Cluster,
             presets: self.presets(plan),
             user: self.config_sources.clone(),
-            // The quotient is the `brokerId`: 0 for a master, 1 for its first slave, and so on.
-            fixed: match plan.index / self.brokers {
+            fixed: match broker_id {
                 0 => Vec::new(),
                 id if self.elects_masters() => vec![setting("brokerId", id)],
                 id => vec![setting("brokerRole", "SLAVE"), setting("brokerId", id)],
@@ -78,8 +79,9 @@ impl ClusterBuilder {
     }
 
     fn presets(&self, plan: &BrokerPlan<'_>) -> Settings {
-        let name = broker_name(plan.index % self.brokers);
-        let root = match plan.index / self.brokers {
+        let (set_index, broker_id) = (plan.index % self.brokers, plan.index / self.brokers);
+        let name = broker_name(set_index);
+        let root = match broker_id {
             0 => plan.folder.join(&name),
             id => plan.folder.join(format!("{name}-slave-{id}")),
         };

@@ -124,7 +124,8 @@ impl ClusterBuilder {
                 .iter()
                 .map(|master| membership(master).catalog_membership),
         );
-        if !is_requested || memberships == vec![CatalogMembership::Member; self.brokers] {
+        let are_all_members = memberships == vec![CatalogMembership::Member; self.brokers];
+        if !is_requested || are_all_members {
             return Ok(());
         }
         let Security { tls, account, .. } = self.security()?;

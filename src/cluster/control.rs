@@ -125,12 +125,12 @@ impl Cluster {
     }
 
     async fn send_command(&self, action: Action, role: Role) -> Result<(), RoleError> {
-        let (done, is_done) = oneshot::channel();
+        let (done, result) = oneshot::channel();
         if let Some(commands) = &self.commands {
             // If the cluster's thread has ended, `done` is dropped here.
             let _ = commands.send(RoleCommand { action, role, done });
         }
-        is_done.await.unwrap_or(Err(RoleError::Ended))
+        result.await.unwrap_or(Err(RoleError::Ended))
     }
 }
 
@@ -145,12 +145,12 @@ enum RoleIndex {
 
 impl Roles {
     fn find(&self, role: Role) -> Result<RoleIndex, RoleError> {
-        let broker = |list: &[usize], index: usize| {
+        let find_broker = |list: &[usize], index: usize| {
             (list.get(index).copied().map(RoleIndex::Broker), list.len())
         };
         let (found, count) = match role {
-            Role::Broker(index) => broker(&self.masters, index),
-            Role::Slave(index) => broker(&self.slaves, index),
+            Role::Broker(index) => find_broker(&self.masters, index),
+            Role::Slave(index) => find_broker(&self.slaves, index),
             // The count is used only in the error, when there is no proxy.
             Role::Proxy => (self.proxy.as_ref().map(|_| RoleIndex::Proxy), 0),
             Role::NameServer(index) => {
@@ -362,8 +362,10 @@ impl ClusterBuilder {
         let Some(ports) = roles.filter_servers[index].ports_if_stopped() else {
             return Ok(());
         };
-        // The filter servers are grouped by broker, so the quotient is the broker's index.
-        let running = self.start_filter_server(index / self.filter_servers, roles, ports)?;
+        // The list of filter servers is grouped by broker.
+        let filter_servers_per_broker = self.filter_servers;
+        let broker_index = index / filter_servers_per_broker;
+        let running = self.start_filter_server(broker_index, roles, ports)?;
         if tokio::time::timeout(REGISTRATION_TIMEOUT, running.registered())
             .await
             .is_err()

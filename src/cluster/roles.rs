@@ -101,39 +101,43 @@ impl Roles {
     /// Waits until there are `masters` masters, each with `slaves` slaves in sync, so that the first sends are
     /// replicated. A timeout only causes a warning.
     async fn wait_for_slaves(&self, masters: usize, slaves: usize) {
-        let (started, limit) = match self.uses_elections {
-            true => (Instant::now(), ELECTION_TIMEOUT),
-            false => (Instant::now(), SLAVE_CONNECT_TIMEOUT),
+        let started = Instant::now();
+        let limit = match self.uses_elections {
+            true => ELECTION_TIMEOUT,
+            false => SLAVE_CONNECT_TIMEOUT,
         };
-        let in_sync = |running: &Running| {
+        let in_sync_count = |running: &Running| {
             let connected = running.broker.slaves.connected().into_iter();
             connected.filter(|(_, slave)| slave.in_sync).count()
         };
         let are_ready = || {
-            let found = self.running_brokers().filter(|running| is_master(running));
-            found.filter(|running| in_sync(running) >= slaves).count() == masters
+            let running_masters = self.running_brokers().filter(|running| is_master(running));
+            running_masters
+                .filter(|running| in_sync_count(running) >= slaves)
+                .count()
+                == masters
         };
         while !are_ready() && started.elapsed() < limit {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        let found: Vec<_> = self
+        let running_masters: Vec<_> = self
             .running_brokers()
             .filter(|running| is_master(running))
             .collect();
-        if found.len() < masters {
+        if running_masters.len() < masters {
             tracing::warn!(
                 "{} of {masters} masters are elected after {limit:?}; `mqadmin broker elections` shows which",
-                found.len()
+                running_masters.len()
             );
         }
-        for master in found
+        for master in running_masters
             .into_iter()
-            .filter(|running| in_sync(running) < slaves)
+            .filter(|running| in_sync_count(running) < slaves)
         {
             tracing::warn!(
                 "the broker at {} has {} of {slaves} slaves after {limit:?}; `mqadmin broker replicas` tells why",
                 master.advertised(),
-                in_sync(master)
+                in_sync_count(master)
             );
         }
     }
@@ -247,8 +251,8 @@ impl ClusterBuilder {
             .then(|| self.start_proxy(folder, &roles, None))
         {
             Some(Ok(running)) => {
-                let address = running.local_addr();
-                roles.proxy = Some(Slot::new(running, (address, None)));
+                let (address, metrics_address) = (running.local_addr(), None);
+                roles.proxy = Some(Slot::new(running, (address, metrics_address)));
             }
             Some(Err(why)) => tracing::warn!("{why}. The cluster goes on without it"),
             None => {}
@@ -324,9 +328,9 @@ impl ClusterBuilder {
                 tracing::warn!("{warning}");
             }
         }
-        let started = Broker::start_at(config, port, |_| {}).await;
+        let started = Broker::start_at(config, port, |_recovery_progress| {}).await;
         let running = started.map_err(|source| self.broker_start_error(index, source))?;
-        // The default tells tools that `minimq` hosts the broker, and that there are no peer nodes.
+        // The default deployment tells tools that `minimq` hosts the broker, and that there are no peer nodes.
         declare_deployment(&running, Deployment::default());
         roles.local_brokers.add(&running);
         Ok(running)

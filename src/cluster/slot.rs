@@ -56,9 +56,9 @@ impl<R> Slot<R> {
             .then_some((self.address.port(), metrics_port))
     }
 
-    /// Returns the result of `stop`, or `None` if the server was not running.
-    pub(super) async fn stop<T>(&mut self, stop: impl AsyncFnOnce(R) -> T) -> Option<T> {
-        let stopped = stop(self.running.take()?).await;
+    /// Returns the result of `stop_server`, or `None` if the server was not running.
+    pub(super) async fn stop<T>(&mut self, stop_server: impl AsyncFnOnce(R) -> T) -> Option<T> {
+        let stopped = stop_server(self.running.take()?).await;
         for address in [self.address].into_iter().chain(self.metrics_address) {
             // If all attempts fail, another program has taken the port. Restarting the server will report that.
             for _ in 0..MAX_RESERVE_ATTEMPTS {

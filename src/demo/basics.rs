@@ -154,7 +154,7 @@ impl Tour {
                 && sum(|stats| stats.failed) == 0,
             || format!("the filter servers count {received} messages and {matched} matches"),
         )?;
-        let median = filter_stats
+        let slowest_median_ns = filter_stats
             .iter()
             .map(|stats| stats.p50_nanos)
             .max()
@@ -171,7 +171,7 @@ impl Tour {
         Ok(format!(
             "{stored} messages stored in {TOPIC}; for {FILTERED_GROUP} the filter servers looked at {received} and let \
              {matched} through, {:.1} µs each",
-            median as f64 / 1000.0
+            slowest_median_ns as f64 / 1000.0
         ))
     }
 

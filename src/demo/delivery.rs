@@ -102,10 +102,11 @@ impl Tour {
             .recall_handle()
             .ok_or("the receipt has no recall handle")?;
         producer.recall(handle).await.map_err(error_text)?;
+        let (any_key, max_listed) = (None, 10);
         let waiting = self
             .client
             .admin()
-            .waiting_messages("DemoTimer", None, 10)
+            .waiting_messages("DemoTimer", any_key, max_listed)
             .await
             .map_err(error_text)?;
         check(waiting.is_empty(), || {
@@ -117,8 +118,8 @@ impl Tour {
             .map_err(error_text)?;
         let consumer =
             consumer_from_beginning(&self.client, "demo-timer", "DemoTimer", Filter::all());
-        let waited = |message: &Delivery| message.stored_ms() - message.born_ms();
-        let (consumer, seen) = start_recording(consumer, waited).await?;
+        let waited_ms = |message: &Delivery| message.stored_ms() - message.born_ms();
+        let (consumer, seen) = start_recording(consumer, waited_ms).await?;
         seen.wait(1).await?;
         consumer.shutdown().await;
         producer.shutdown().await;
@@ -142,7 +143,7 @@ impl Tour {
         let arrival = move |message: &Delivery| (started.elapsed(), body(message));
         let (consumer, seen) = start_recording(consumer, arrival).await?;
         seen.wait(1).await?;
-        let sent = started.elapsed();
+        let sent_at = started.elapsed();
         for message in [
             Message::new("DemoDelay", "later").delay_level(1),
             Message::new("DemoDelay", "now"),
@@ -157,9 +158,9 @@ impl Tour {
         check(received == ["first", "now", "later"], || {
             format!("they came as {received:?}")
         })?;
-        let after = all
-            .last()
-            .map_or(Duration::ZERO, |(at, _)| at.saturating_sub(sent));
+        let after = all.last().map_or(Duration::ZERO, |(arrived_at, _)| {
+            arrived_at.saturating_sub(sent_at)
+        });
         // Allow a small tolerance, since the broker rounds times to milliseconds.
         check(after + Duration::from_millis(10) >= LEVEL_1_DELAY, || {
             format!("a delay of 1 s took {} ms", after.as_millis())

@@ -120,9 +120,9 @@ pub(crate) async fn run() -> Result<bool, String> {
         .map_err(error_text)?;
     let mut sent = Sent::default();
     // Sends until `duration` has passed since the first acknowledgement. Returns the time until that acknowledgement.
-    let send = async |sent: &mut Sent, duration: Duration| {
+    let send_for = async |sent: &mut Sent, duration: Duration| {
         let (started, mut first_ack) = (Instant::now(), None);
-        while first_ack.is_none_or(|since: Instant| since.elapsed() < duration) {
+        while first_ack.is_none_or(|acked_at: Instant| acked_at.elapsed() < duration) {
             let body = sent.next_number.to_string();
             sent.next_number += 1;
             match producer.send(Message::new(TOPIC, body.clone())).await {
@@ -139,14 +139,15 @@ pub(crate) async fn run() -> Result<bool, String> {
                 }
             }
         }
-        Ok(first_ack.map_or(Duration::ZERO, |since| since - started))
+        Ok(first_ack.map_or(Duration::ZERO, |acked_at| acked_at - started))
     };
-    send(&mut sent, SEND_DURATION).await?;
+    send_for(&mut sent, SEND_DURATION).await?;
     let cluster_info = client.admin().cluster_info().await.map_err(error_text)?;
+    let master_id = 0;
     let master = cluster_info
         .broker_addr_table
         .get("broker-a")
-        .and_then(|broker| broker.broker_addrs.get(&0));
+        .and_then(|broker| broker.broker_addrs.get(&master_id));
     let master = master.ok_or("no broker is master")?;
     let victim = brokers.iter_mut().find(|broker| broker.address == *master);
     victim.ok_or("the master is an unknown broker")?.kill();
@@ -155,7 +156,7 @@ pub(crate) async fn run() -> Result<bool, String> {
         sent.acknowledged.len()
     );
     let failed_before = sent.failed;
-    let outage = send(&mut sent, SEND_DURATION).await?;
+    let outage = send_for(&mut sent, SEND_DURATION).await?;
     println!(
         "Another broker is master: the application could not send for {:.1} s, and had {} errors.",
         outage.as_secs_f64(),

@@ -52,8 +52,11 @@ impl Tour {
     }
 
     pub(super) async fn two_filters(&self) -> StepResult {
-        let affordable: Vec<i64> = (0..=50).collect();
-        let members = [(EVERY_THIRD, every_third_ids()), (AFFORDABLE, affordable)];
+        let affordable_ids: Vec<i64> = (0..=50).collect();
+        let members = [
+            (EVERY_THIRD, every_third_ids()),
+            (AFFORDABLE, affordable_ids),
+        ];
         let mut running = Vec::new();
         for (n, (module, expected)) in members.into_iter().enumerate() {
             // Broadcasting consumers in one process each need their own offset folder.

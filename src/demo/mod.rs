@@ -47,7 +47,7 @@ impl Report {
     fn print(&mut self, name: &str, result: &StepResult, example: &str) {
         self.steps += 1;
         let text = match result {
-            Ok(happened) => happened.clone(),
+            Ok(description) => description.clone(),
             Err(reason) => {
                 self.failed += 1;
                 format!("WRONG: {reason}")

@@ -47,6 +47,7 @@ impl<T: Clone + Ord> Seen<T> {
     }
 
     pub(super) async fn wait(&self, count: usize) -> Result<(), String> {
+        // `poll_until` needs no description, because its error is replaced.
         let waited = poll_until("", async || (self.len() >= count).then_some(())).await;
         waited.map_err(|_| format!("only {} of {count} messages came", self.len()))
     }

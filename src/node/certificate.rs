@@ -36,6 +36,7 @@ impl<'s> Certificate<'s> {
         let Some(key) = &settings.key else {
             return Ok(certificate);
         };
+        // While the cluster key is being rotated, two generations of it are accepted.
         let mut accounts = String::new();
         for generation in key.accepted() {
             append_pair(&mut accounts, &generation.account(), &generation.secret);
@@ -111,9 +112,10 @@ impl<'s> Certificate<'s> {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let now = SystemTime::now();
+            // If the clock was set back to before `issued_at`, that distance counts as the age.
             let age = now
                 .duration_since(self.issued_at)
-                .unwrap_or_else(|ahead| ahead.duration());
+                .unwrap_or_else(|negative| negative.duration());
             if age < MARGIN {
                 continue;
             }

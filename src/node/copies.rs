@@ -1,5 +1,5 @@
-//! Adjusts the number of copies after `--peers` has changed. The target is a majority of the peers, and the current
-//! number is kept in the data folder.
+//! Adjusts the number of copies that each message needs (`minInSyncReplicas`) after `--peers` has changed. The target
+//! is a majority of the peers, and the current number is kept in the data folder.
 //!
 //! The number rises when enough brokers are in sync. It falls only after an administrator has removed the brokers that
 //! are no longer in `--peers`, because a shorter list alone may be a mistake.
@@ -20,7 +20,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct CopiesAdjuster<'s> {
     settings: &'s Settings<'s>,
-    /// Exists only while the node waits to lower the number of copies.
+    /// Asks the name servers. Exists only while the node waits to lower the number of copies.
     client: Option<Client>,
 }
 
@@ -39,9 +39,10 @@ impl<'s> CopiesAdjuster<'s> {
         member: &Membership,
     ) -> Result<(), Problem> {
         let (folder, majority) = (&self.settings.folder, self.settings.topology.majority());
+        let knows_master = member.has_role;
         match folder.copies().cmp(&majority) {
             Ordering::Less if member.in_sync_count >= majority => {}
-            Ordering::Greater if member.has_role => self.require_unlisted_members_removed().await?,
+            Ordering::Greater if knows_master => self.require_unlisted_members_removed().await?,
             _ => return Ok(()),
         }
         self.client = None;
@@ -84,9 +85,9 @@ impl<'s> CopiesAdjuster<'s> {
             self.client = super::setup::connect(self.settings).await.ok();
         }
         let admin = &self.client.as_ref()?.admin();
-        let names = std::slice::from_ref(&topology.set);
+        let set_names = std::slice::from_ref(&topology.set);
         let calls = topology.name_servers().iter().map(|server| {
-            Box::pin(async move { admin.in_sync_sets(&server.address(), names).await })
+            Box::pin(async move { admin.in_sync_sets(&server.address(), set_names).await })
         });
         let (sets, _) = select_ok(calls).await.ok()?;
         let set = sets.replicas_info_table.get(&topology.set)?;

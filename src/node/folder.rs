@@ -37,7 +37,9 @@ pub(crate) fn refuse_folder_of_node(folder: &Path) -> Result<(), String> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct NodeRecord {
     set: String,
+    /// The node's position in `--peers`, from 0.
     slot: usize,
+    /// How many nodes must have each message.
     copies: usize,
 }
 
@@ -178,12 +180,12 @@ impl NodeFolder {
         //
         // A new node has no users until the setup adds one, so it gets an empty users file to prevent a false alarm.
         // If the revision file exists already, the users really are lost, and an empty file would hide that.
-        let users = folder.users_folder().join(USERS_FILE);
+        let users_file = folder.users_folder().join(USERS_FILE);
         if options.key.is_some()
-            && !users.exists()
+            && !users_file.exists()
             && !folder.users_folder().join(USERS_REVISION_FILE).exists()
         {
-            replace_file(&users, "{ \"users\": [] }\n", Readers::Owner)
+            replace_file(&users_file, "{ \"users\": [] }\n", Readers::Owner)
                 .map_err(|error| error.to_string())?;
         }
         Ok(folder)

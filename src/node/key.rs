@@ -22,6 +22,7 @@ use super::files::{Readers, WriteError, replace_file};
 pub(super) const ADMIN: &str = "admin";
 const VERSION: &str = "1";
 const MAX_FILE_BYTES: u64 = 64 << 10;
+const MODE_WORLD_READABLE: u32 = 0o004;
 const FILE_HEADER: &str = "# The key of a mini-MQ cluster. Whoever has it may do everything, so keep it on the nodes \
     and in a safe place.\n";
 
@@ -116,6 +117,7 @@ fn ca_params(id: &str) -> CertificateParams {
     params
         .distinguished_name
         .push(DnType::CommonName, format!("mini-MQ cluster {id}"));
+    // The CA may sign no further CAs.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
@@ -156,7 +158,9 @@ pub(super) struct ClusterKey {
 impl ClusterKey {
     pub(super) fn read_for_node(path: &Path) -> Result<Self, KeyError> {
         let key = Self::read(path)?;
-        if std::fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o004 != 0) {
+        if std::fs::metadata(path)
+            .is_ok_and(|file| file.permissions().mode() & MODE_WORLD_READABLE != 0)
+        {
             eprintln!(
                 "warning: every user of this machine can read {0}: run `chmod 600 {0}`",
                 path.display()
@@ -188,13 +192,14 @@ impl ClusterKey {
                 "it has version {version}, which needs a later release"
             ));
         }
-        let has = |prefix: &str| file.entries().any(|entry| entry.key.starts_with(prefix));
+        let has_keys_with =
+            |prefix: &str| file.entries().any(|entry| entry.key.starts_with(prefix));
         let key = Self {
             admin_password: required(&file, "adminPassword")?,
             active: Generation::read(&file, "used")?,
-            rotation: if has("next.") {
+            rotation: if has_keys_with("next.") {
                 Rotation::Next(Generation::read(&file, "next")?)
-            } else if has("previous.") {
+            } else if has_keys_with("previous.") {
                 Rotation::Previous(Generation::read(&file, "previous")?)
             } else {
                 Rotation::None

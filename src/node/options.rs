@@ -144,6 +144,7 @@ impl Options {
         Ok(())
     }
 
+    /// The broker keys and values from `--set` and `--advertise`.
     pub(super) fn settings(&self) -> impl Iterator<Item = (&str, &str)> {
         let advertised = self
             .advertise
@@ -180,6 +181,7 @@ pub(super) fn remedy_for_derived(key: &str) -> Option<&'static str> {
         "tls.server.certPath" | "tls.server.keyPath" | "tls.server.keyPassword" => {
             "To show SDKs another certificate, use --proxy-cert and --proxy-key"
         }
+        // The only `tls.` key that may be set.
         "tls.server.mode" => return None,
         "aclEnable"
         | "aclFile"

@@ -71,8 +71,9 @@ impl<'s> PeerChecker<'s> {
             let answer = self.client.call(&peer, request, CONNECT_TIMEOUT).await;
             Topology::from_json(&answer.ok()?.body).ok()
         });
-        let views = join_all(answers).await.into_iter().flatten();
-        let conflict = views.flat_map(|view| view.sets).find_map(|(name, set)| {
+        let topologies = join_all(answers).await.into_iter().flatten();
+        let mut known_sets = topologies.flat_map(|reported| reported.sets);
+        let conflict = known_sets.find_map(|(name, set)| {
             address_conflict(&topology.set, address, &name, set.advertised.as_deref())
         });
         if let Some(conflict) = conflict {
@@ -97,7 +98,9 @@ impl<'s> PeerChecker<'s> {
         let (mut previous, mut printed) = (None, None);
         loop {
             let current = self.check_peer(peer_index, peer).await.err();
-            if current != printed && (current == previous || current.is_none()) {
+            let is_change = current != printed;
+            let is_confirmed = current == previous || current.is_none();
+            if is_change && is_confirmed {
                 match &current {
                     Some(problem) => ready::announce(self.describe(peer, problem)),
                     None => ready::announce(format_args!("{} answers", peer.name())),
@@ -126,11 +129,12 @@ impl<'s> PeerChecker<'s> {
         {
             return Err(PeerProblem::DifferentPeerList(greeting.peers));
         }
+        // The peer read its clock between `asked_ms` and now, so a slow answer is not mistaken for clock skew.
         match greeting.time_ms {
-            Some(time) if time - Clock::system().now_ms() > MAX_CLOCK_SKEW_S * 1000 => {
+            Some(peer_ms) if peer_ms - Clock::system().now_ms() > MAX_CLOCK_SKEW_S * 1000 => {
                 Err(PeerProblem::ClockAhead)
             }
-            Some(time) if asked_ms - time > MAX_CLOCK_SKEW_S * 1000 => {
+            Some(peer_ms) if asked_ms - peer_ms > MAX_CLOCK_SKEW_S * 1000 => {
                 Err(PeerProblem::ClockBehind)
             }
             _ => Ok(()),

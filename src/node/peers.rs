@@ -1,4 +1,4 @@
-//! Parses `--peers` and `--join`, and finds this machine's slot.
+//! Parses `--peers` and `--join`, and finds this machine's *slot*: its index in `--peers`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
@@ -49,7 +49,7 @@ impl FromStr for ListedPeer {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || {
+        let syntax_error = || {
             format!(
                 "`{text}` is no HOST or HOST:PORT with a port up to {MAX_PORT}. Separate the machines by commas"
             )
@@ -61,7 +61,7 @@ impl FromStr for ListedPeer {
                     .parse()
                     .ok()
                     .filter(|port| (1..=MAX_PORT).contains(port));
-                (host, Some(port.ok_or_else(wrong)?))
+                (host, Some(port.ok_or_else(syntax_error)?))
             }
             _ => (text, None),
         };
@@ -69,7 +69,7 @@ impl FromStr for ListedPeer {
             .trim_start_matches('[')
             .trim_end_matches(']')
             .to_ascii_lowercase();
-        let is_label = |label: &str| {
+        let is_dns_label = |label: &str| {
             (1..64).contains(&label.len())
                 && label
                     .chars()
@@ -79,16 +79,17 @@ impl FromStr for ListedPeer {
             Ok(ip) if ip.is_unspecified() => {
                 Err(format!("{ip} is no address that other machines can reach"))
             }
-            Err(_) if host.len() > 253 || !host.split('.').all(is_label) => Err(wrong()),
+            Err(_) if host.len() > 253 || !host.split('.').all(is_dns_label) => Err(syntax_error()),
             _ => Ok(Self { host, port }),
         }
     }
 }
 
-fn with_ports(lists: &[PeerList], port: Option<u16>) -> Result<Vec<Peer>, String> {
+/// Joins the lists. A peer that is listed without a port gets that of `--port`, or else the default.
+fn with_ports(lists: &[PeerList], port_option: Option<u16>) -> Result<Vec<Peer>, String> {
     let peer = |listed: &ListedPeer| Peer {
         host: listed.host.clone(),
-        port: listed.port.or(port).unwrap_or(DEFAULT_PORT),
+        port: listed.port.or(port_option).unwrap_or(DEFAULT_PORT),
     };
     let peers = Vec::from_iter(lists.iter().flat_map(|list| &list.0).map(peer));
     match peers.len() {
@@ -161,35 +162,33 @@ impl NodeTopology {
         let first_set_peers =
             Some(with_ports(&options.join, options.port)?).filter(|joined| !joined.is_empty());
         let all = Vec::from_iter(peers.iter().chain(first_set_peers.iter().flatten()));
-        if let Some((_, twice)) = all
+        if let Some((_, duplicate)) = all
             .iter()
             .enumerate()
             .find(|(at, peer)| all[..*at].contains(peer))
         {
             return Err(format!(
                 "{} is listed twice: name each machine once, and in --join only those of the first set",
-                twice.name()
+                duplicate.name()
             ));
         }
         let listed = Vec::from_iter(all.iter().map(|peer| peer.address()));
-        let mut announced = String::new();
+        let mut announced_reason = String::new();
         let (slot, addresses) = loop {
             let addresses = join_all(listed.iter().map(|address| look_up(address))).await;
             match local_slot(options, &peers, &addresses) {
                 Ok(slot) => break (slot, addresses),
                 Err(NoSlot::Misconfigured(reason)) => return Err(reason),
-                Err(NoSlot::AwaitsDns(reason)) if reason == announced => {}
+                Err(NoSlot::AwaitsDns(reason)) if reason == announced_reason => {}
                 Err(NoSlot::AwaitsDns(reason)) => {
                     ready::announce(&reason);
-                    announced = reason;
+                    announced_reason = reason;
                 }
             }
             tokio::time::sleep(LOOKUP_INTERVAL).await;
         };
         let local_ip =
             local_address(options, &addresses[slot]).unwrap_or(Ipv4Addr::LOCALHOST.into());
-        // If the whole cluster is on loopback, listen only there. Otherwise listen on all addresses of the IP version
-        // of `outward_ip`.
         let are_all_on_loopback = addresses
             .iter()
             .all(|found| found.iter().any(IpAddr::is_loopback));
@@ -200,6 +199,8 @@ impl NodeTopology {
             true => own_ip_towards(&listed).await,
             false => local_ip,
         };
+        // If the whole cluster is on loopback, listen only there. Otherwise listen on all addresses of the IP version
+        // of `outward_ip`.
         let listen = match outward_ip {
             _ if are_all_on_loopback && is_literal_or_localhost => local_ip,
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -283,12 +284,12 @@ fn local_slot(
     peers: &[Peer],
     addresses: &[Vec<IpAddr>],
 ) -> Result<usize, NoSlot> {
-    let all = Vec::from_iter(0..peers.len());
-    let candidates = || {
+    let all_slots = Vec::from_iter(0..peers.len());
+    let slots_matching_port = || {
         (0..peers.len()).filter(|slot| options.port.is_none_or(|port| port == peers[*slot].port))
     };
     let local_slots = Vec::from_iter(
-        candidates().filter(|slot| local_address(options, &addresses[*slot]).is_some()),
+        slots_matching_port().filter(|slot| local_address(options, &addresses[*slot]).is_some()),
     );
     let is_dns_name = |slot: usize| is_machine_name(&peers[slot].host);
     let is_on_loopback = |slot: usize| addresses[slot].iter().any(IpAddr::is_loopback);
@@ -314,7 +315,7 @@ fn local_slot(
         [slot] => return Ok(slot),
         [] if let Some(host) = options.host
             && let Some(slot) =
-                candidates().find(|slot| is_dns_name(*slot) && is_on_loopback(*slot)) =>
+                slots_matching_port().find(|slot| is_dns_name(*slot) && is_on_loopback(*slot)) =>
         {
             NoSlot::Misconfigured(format!(
                 "{} on this machine, so a node that listens only on {host} could not reach itself. Give that name the \
@@ -322,14 +323,14 @@ fn local_slot(
                 describe(&[slot])
             ))
         }
-        [] if candidates().any(is_dns_name) => NoSlot::AwaitsDns(format!(
+        [] if slots_matching_port().any(is_dns_name) => NoSlot::AwaitsDns(format!(
             "waiting for an address of this machine{options_hint} among the names in --peers: {}. DNS may be behind. \
              If this lasts, correct the list, DNS or /etc/hosts",
-            describe(&all)
+            describe(&all_slots)
         )),
         [] => NoSlot::Misconfigured(format!(
             "--peers does not name this machine{options_hint}: {}. Add it to the list of all nodes",
-            describe(&all)
+            describe(&all_slots)
         )),
         // Two nodes cannot have the same address and port, so DNS must be stale: this machine has taken over another
         // peer's former address.

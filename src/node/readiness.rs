@@ -108,12 +108,12 @@ impl<'s> ReadinessMonitor<'s> {
         roles.problems.send_replace(problems);
         if !self.has_been_ready {
             // Report root causes first: the problems of set membership, then the broker's own (such as a full disk),
-            // then those of the setup. `health` lists the last two kinds in that order.
-            let mut problems = member_problems
+            // then those of the setup. `health` lists the broker's own, followed by those just put in `roles.problems`.
+            let mut by_priority = member_problems
                 .problems
                 .into_iter()
                 .chain(health(broker).problems);
-            match problems.find(|problem| problem.impact == Impact::NotReady) {
+            match by_priority.find(|problem| problem.impact == Impact::NotReady) {
                 Some(problem) => self.announce_if_persistent(problem.reason),
                 None => self.on_first_ready(roles).await,
             }
@@ -190,12 +190,13 @@ impl<'s> ReadinessMonitor<'s> {
         let settings = self.settings;
         roles.wait_for_filter_server().await;
         if !settings.options.no_console {
-            let port = settings.topology.local_peer().port + 1;
+            let console_port = settings.topology.local_peer().port + 1;
+            let has_access_control = settings.key.is_some();
             self.console = start_console(
                 &settings.topology.name_server_list(),
-                (Ipv4Addr::LOCALHOST, port).into(),
+                (Ipv4Addr::LOCALHOST, console_port).into(),
                 settings.tls_settings(),
-                settings.key.is_some(),
+                has_access_control,
             );
         }
         self.has_been_ready = true;

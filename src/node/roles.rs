@@ -115,11 +115,11 @@ impl<'s> Roles<'s> {
             self.start_name_server()?;
         }
         if settings.options.has_proxy() {
+            let fall_back_to_free_port = false;
             self.proxy = Some(proxy::start(
                 &settings.proxy_config(&broker_config),
                 &self.local_brokers,
-                // Do not move to a free port if the configured one is in use.
-                false,
+                fall_back_to_free_port,
             )?);
         }
         self.start_broker(config).await?;
@@ -165,8 +165,8 @@ impl<'s> Roles<'s> {
         Ok(())
     }
 
-    /// Sets the broker's `minInSyncReplicas` to the data folder's number of copies, unless the operator has set that
-    /// key.
+    /// Sets the broker's `minInSyncReplicas` to the required number of copies of each message, as recorded in the data
+    /// folder. Does nothing if the operator has set that key.
     pub(super) fn apply_min_in_sync_replicas(&self) {
         if let Some(running) = self
             .broker

@@ -1,4 +1,5 @@
-//! Derives the configuration of the roles from the options, the node's slot, its data folder and the cluster key.
+//! Derives the configuration of the roles from the options, the node's slot (its index among its peers), its data
+//! folder and the cluster key.
 //!
 //! A node has one broker, so `ports().broker(0)` and `metrics(Some(0))` are that broker's ports; `metrics(None)` is the
 //! name server's.
@@ -86,14 +87,14 @@ impl Settings<'_> {
     /// The broker keys that the operator may override.
     fn broker_defaults(&self) -> Pairs {
         let (topology, ports) = (&self.topology, self.topology.local_peer().ports());
-        let machines = [own_ip()]
+        let node_ips = [own_ip()]
             .into_iter()
             .chain(topology.known_addresses.iter().copied())
             .map(|ip| ip.to_string());
         let trusted_proxies = Vec::from_iter(
             ["127.0.0.1".to_owned(), "::1".to_owned()]
                 .into_iter()
-                .chain(machines),
+                .chain(node_ips),
         );
         let mut defaults = vec![
             setting("brokerName", &topology.set),
@@ -229,6 +230,7 @@ impl Settings<'_> {
             local_index: topology.slot,
         };
         let listen = SocketAddr::new(topology.listen, topology.local_peer().port);
+        // A node has one name server, so its index in the data folder is 0.
         let folder = name_servers::server_folder(self.folder.path(), 0);
         name_servers::start_member(
             &group,
@@ -265,8 +267,8 @@ impl Settings<'_> {
 
 fn why_variable_is_ignored(key: &str) -> Option<&'static str> {
     match key {
-        // The node itself needs these settings for its folder, port checks, certificate and other servers. It reads
-        // them only from `--set`.
+        // The node itself needs these keys for its folder, port checks, certificate and other servers, and does not
+        // look for them in the environment.
         "brokerName" | "brokerIP1" | "grpcServerPort" | "tls.server.mode" => {
             Some("it has no effect, because a node takes this key only from --set")
         }

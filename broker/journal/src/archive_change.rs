@@ -73,8 +73,8 @@ pub enum ArchiveEdit {
 }
 
 impl ArchiveEdit {
-    /// Converts edits to journal changes, and splits an edit with a long list into several. One change has room for
-    /// `max_queues` pairs of a queue id and an offset.
+    /// Converts edits to journal changes, and splits an edit with a long list into several. `max_queues` gives the size
+    /// limit of a change: it has room for that many pairs of a queue id and an offset.
     pub fn to_journal_changes(
         topic: &str,
         edits: impl IntoIterator<Item = Self>,

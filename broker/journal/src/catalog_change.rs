@@ -10,9 +10,8 @@ pub enum CatalogCopyEdit {
     Remove(String),
     /// Marks the copy as having all entries of this catalog version.
     Complete(Version),
-    /// Removes all entries except the broker's configuration keys, because the set has left the catalog. The catalog's
-    /// settings must stay in effect. Topics and groups are also in their own tables, but the configuration keys are
-    /// only in this copy.
+    /// The set has left the catalog, whose settings must stay in effect. Removes all entries except the broker's
+    /// configuration keys, which are only in this copy. Topics and groups live on in their own tables.
     Clear,
 }
 

@@ -123,6 +123,7 @@ pub enum Change {
     },
     /// The preceding `ModulePart`s form this version of a filter.
     FilterDeployed(FilterVersion),
+    /// Deletes one version of a filter: its name and its version number.
     FilterDeleted(String, i32),
     FilterAttached(Box<FilterAttachment>),
     FilterDetached {
@@ -191,6 +192,7 @@ impl Change {
             | Self::Jumps(_)
             | Self::Fork(_)
             | Self::QueueEnds { .. } => {
+                // `to_compat_form` has converted these kinds above.
                 unreachable!("it is stored in disguise")
             }
             Self::Topic(version, topic) => out.kind(1).version(version).bytes(&topic.to_wire()),
@@ -405,7 +407,8 @@ impl Encoder<'_> {
             self.0.put_u8(rest as u8 | 0x80);
             rest >>= 7;
         }
-        self.kind(rest as u8)
+        self.0.put_u8(rest as u8);
+        self
     }
 
     fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
@@ -449,7 +452,7 @@ impl Encoder<'_> {
         })
     }
 
-    /// `holder` is not stored, and is decoded as 0.
+    /// A step's `holder` is not stored, and is decoded as 0, which means no holder.
     fn step(&mut self, step: &Step) -> &mut Self {
         match step {
             Step::Reset(offset) => self.kind(0).number(*offset),

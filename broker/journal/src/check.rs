@@ -69,13 +69,13 @@ impl JournalCheck {
     /// Describes each gap, with its remedy. `log_start` is the offset of the oldest log file.
     #[must_use]
     pub fn findings(&self, log_start: i64) -> Vec<String> {
-        let deleted = self
+        let deleted_snapshot = self
             .snapshot_offset
             .filter(|start| *start < log_start)
             .map(|_| Gap::of_deleted_snapshot(log_start));
         // Recovery may have truncated a damaged journal record at the end of the log. That is a gap, unless a journal
         // record has since been written at or after that offset.
-        let truncated = self
+        let truncated_record = self
             .gap_file
             .lost_tail()
             .filter(|range| self.last_record_offset < Some(range.start))
@@ -89,7 +89,10 @@ impl JournalCheck {
                 "{gap}: a start copies it from another member, or asks for `mqbroker --repair-journal`"
             ),
         };
-        let all = deleted.iter().chain(&self.gaps).chain(&truncated);
-        all.map(finding).collect()
+        let gaps = deleted_snapshot
+            .iter()
+            .chain(&self.gaps)
+            .chain(&truncated_record);
+        gaps.map(finding).collect()
     }
 }

@@ -21,16 +21,17 @@ const DROPPED_TOPIC_GROUP: &str = "minimq.droppedTopic";
 const SEEK_GROUP: &str = "minimq.seek";
 const JUMPS_GROUP: &str = "minimq.jumps";
 const FORK_GROUP: &str = "minimq.fork";
-/// An `ExpiryEdit` is stored as a `FilterDeleted` whose filter name has this prefix.
+/// An `ExpiryEdit` is stored as a `FilterDeleted` whose filter name has this prefix. Its version, 0, is unused.
 const EXPIRY_PREFIX: &str = "minimq.expiry ";
 /// `ArchiveEdit::Purged` is stored as a `LowWatermarkRaised` whose topic name has this suffix.
 const PURGED_SUFFIX: &str = ".purged";
 /// `ArchiveEdit::Skipped` and `Regained` are stored as an `ArchiveEdit::Deleted` whose topic name has this suffix.
+/// In place of upload ids it lists 1 (`Skipped`) or 0 (`Regained`), the queue id, and the range's start and end.
 const LOST_SUFFIX: &str = ".lost";
 
 /// The change to store instead of `change`. `None` if `change` is stored as it is.
 pub(crate) fn to_compat_form(change: &Change) -> Option<Change> {
-    let as_text = |group: &str, text| Change::OffsetsDeleted {
+    let as_offsets_deleted = |group: &str, text| Change::OffsetsDeleted {
         group: group.to_owned(),
         topic: Some(text),
     };
@@ -40,11 +41,11 @@ pub(crate) fn to_compat_form(change: &Change) -> Option<Change> {
             topic: topic.clone(),
             queues: ends.clone(),
         },
-        Change::LateStart(start) => as_text(LATE_START_GROUP, start.to_text()),
-        Change::DroppedTopic(dropped) => as_text(DROPPED_TOPIC_GROUP, dropped.to_text()),
-        Change::Seek(seek) => as_text(SEEK_GROUP, seek.to_text()),
-        Change::Jumps(jumps) => as_text(JUMPS_GROUP, jumps.to_text()),
-        Change::Fork(fork) => as_text(FORK_GROUP, fork.to_text()),
+        Change::LateStart(start) => as_offsets_deleted(LATE_START_GROUP, start.to_text()),
+        Change::DroppedTopic(dropped) => as_offsets_deleted(DROPPED_TOPIC_GROUP, dropped.to_text()),
+        Change::Seek(seek) => as_offsets_deleted(SEEK_GROUP, seek.to_text()),
+        Change::Jumps(jumps) => as_offsets_deleted(JUMPS_GROUP, jumps.to_text()),
+        Change::Fork(fork) => as_offsets_deleted(FORK_GROUP, fork.to_text()),
         Change::Expiry(edit) => {
             Change::FilterDeleted(format!("{EXPIRY_PREFIX}{}", edit.to_text()), 0)
         }

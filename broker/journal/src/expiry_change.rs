@@ -66,10 +66,10 @@ impl ExpiryEdit {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let words = text.split(' ');
         let numbers: Vec<i64> = words.map(|word| word.parse().ok()).collect::<Option<_>>()?;
-        let period = |&[end_offset, hours, flag]: &[i64; 3]| RetentionPeriod {
+        let period = |&[end_offset, hours, by_admin]: &[i64; 3]| RetentionPeriod {
             end_offset,
             hours,
-            is_set_by_admin: flag == 1,
+            is_set_by_admin: by_admin == 1,
         };
         let correction = |&[start, end, behind_ms, latest_ms]: &[i64; 4]| Correction {
             offsets: start..end,

@@ -74,7 +74,7 @@ impl GapFile {
         if self.lost_tail.is_some() || !self.accepted.is_empty() {
             std::fs::remove_file(&self.path)
                 .map_err(|error| StoreError::io(&self.path, "remove", error))?;
-            // The backup exists only if the file was written more than once.
+            // The backup copy of the file exists only if the file was written more than once.
             let _ = std::fs::remove_file(atomic_file::backup_path(&self.path));
             self.lost_tail = None;
             self.accepted = BTreeSet::new();

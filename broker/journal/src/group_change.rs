@@ -10,7 +10,7 @@ pub struct DroppedTopic {
     /// The sum of the group's offsets over the topic's queues when the topic was dropped. Subscriptions are known from
     /// heartbeats, but a client can consume without sending any. A changed sum reveals such a client.
     ///
-    /// `None` in a change that removes the entry, because the group subscribes to the topic again.
+    /// `None` in a change that removes the note, because the group subscribes to the topic again.
     pub offset_sum: Option<i64>,
 }
 

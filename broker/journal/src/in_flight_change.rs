@@ -11,7 +11,7 @@ pub struct PendingRun {
     pub attempts: u32,
     /// For ordered consumption, a hash of the message group; otherwise 0. An ordered run has exactly one message.
     pub group_hash: u32,
-    /// The consumer for which the broker renews the invisibility time; 0 for none. Not persisted.
+    /// The consumer for which the broker renews the invisible time; 0 for none. Not persisted.
     pub holder: u32,
     /// When the run was last delivered; 0 for never. All receipt handles of that delivery carry this time, even after a
     /// renewal.

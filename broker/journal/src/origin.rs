@@ -60,6 +60,7 @@ impl Origin {
         let value = bits >> 2;
         (bits >= 0).then_some(match bits & 3 {
             0 => Self::Journal,
+            // Level 0 means a timer.
             1 if value.trailing_zeros() >= LEVEL_BITS => Self::Timed(value >> LEVEL_BITS),
             1 => Self::Delayed {
                 level: (value & ((1 << LEVEL_BITS) - 1)) as i32,
@@ -75,7 +76,7 @@ impl Origin {
     pub fn implied_change(self, topic: &str, queue_offset: i64) -> Option<Change> {
         match self {
             // A copied half message takes up a queue offset that identifies no transaction. Mark that offset as ended
-            // too, because ended transactions are stored as ranges of offsets, and it would otherwise keep two ranges
+            // too. Ended transactions are stored as ranges of offsets, and the unmarked offset would keep two ranges
             // apart for ever.
             Self::ContinuesTransaction(_) if topic == name::TRANS_HALF_TOPIC => {
                 Some(Change::TransactionsEnded(queue_offset..queue_offset + 1))

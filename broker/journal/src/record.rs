@@ -41,8 +41,7 @@ impl RecordHeader {
         body
     }
 
-    /// Returns a gap if a record was missed after the last one that was read, which is at the log offset
-    /// `last_read_offset`.
+    /// Returns a gap if the reader has missed a record between the one at `last_read_offset` and this one.
     pub fn gap_after(&self, last_read_offset: i64) -> Option<Gap> {
         (self.previous > last_read_offset).then_some(Gap {
             at: self.previous,
@@ -56,14 +55,14 @@ impl RecordHeader {
         body.try_get_u8()
             .ok()
             .filter(|version| *version == VERSION)?;
-        let kinds = [
+        let kinds_by_code = [
             RecordKind::Changes,
             RecordKind::SnapshotPart,
             RecordKind::SnapshotEnd,
             RecordKind::ReplacingSnapshotEnd,
         ];
         let header = Self {
-            kind: *kinds.get(usize::from(body.try_get_u8().ok()?))?,
+            kind: *kinds_by_code.get(usize::from(body.try_get_u8().ok()?))?,
             snapshot: body.try_get_i64().ok()?,
             previous: body.try_get_i64().ok()?,
         };

@@ -48,11 +48,11 @@ impl ArchiveReads {
     ) -> io::Result<Option<Arc<Block>>> {
         let is_archived = position.offset < self.offsets(topic, position.queue_id).end;
         let block = if is_archived { read.await? } else { None };
-        let first = block
+        let first_entry = block
             .as_ref()
             .and_then(|block| block.entries_from(0).first());
         // A hole is possible only if the read found no block, or one that begins after the requested offset.
-        if first.is_none_or(|first| first.offset > position.offset)
+        if first_entry.is_none_or(|entry| entry.offset > position.offset)
             && self.check_and_record_hole(topic, position).await?
         {
             return Err(io::Error::new(
@@ -91,14 +91,17 @@ impl ArchiveReads {
             .archived
             .with_entry(topic_name, Clone::clone)
             .unwrap_or_default();
-        let offsets = self.offsets(topic_name, position.queue_id);
+        let archived_offsets = self.offsets(topic_name, position.queue_id);
         let offset = entry.losses.skip_lost(position.queue_id, position.offset);
         // Even an offset at or beyond the archive's end can be a hole, because messages that have left the local log
         // should be archived. There are two exceptions: archiving is off for the topic (`hours` is 0), or skipping a
         // recorded loss has led to that offset.
         let continues_in_local_log =
-            offset >= offsets.end && (entry.hours == 0 || offset > position.offset);
-        if continues_in_local_log || offsets.is_empty() || position.offset < offsets.start {
+            offset >= archived_offsets.end && (entry.hours == 0 || offset > position.offset);
+        if continues_in_local_log
+            || archived_offsets.is_empty()
+            || position.offset < archived_offsets.start
+        {
             return Ok(false);
         }
         let topic = self.unexpired(topic_name, &entry.segments);
@@ -139,6 +142,7 @@ impl ArchiveReads {
             .await?
         {
             None => Ok(false),
+            // The gap begins at or after a recorded `skipped_to`.
             Some(Gap::After(segment_end)) if (1..=segment_end).contains(&entry.skipped_to) => {
                 Ok(true)
             }
@@ -148,11 +152,11 @@ impl ArchiveReads {
                 let block = reader
                     .block_from(topic, position.queue_id, position.offset)
                     .await?;
-                let next = block.and_then(|block| Some(block.entries_from(0).first()?.offset));
-                Ok(next.map_or(entry.skipped_to == 0, |next| {
+                let gap_end = block.and_then(|block| Some(block.entries_from(0).first()?.offset));
+                Ok(gap_end.map_or(entry.skipped_to == 0, |gap_end| {
                     entry
                         .losses
-                        .count_not_lost(position.queue_id, position.offset..next)
+                        .count_not_lost(position.queue_id, position.offset..gap_end)
                         > entry.unlocated_losses()
                 }))
             }

@@ -27,12 +27,12 @@ pub(crate) use holes::Hole;
 use waits::BlockingReads;
 pub(crate) use waits::archive_timeout_error;
 
-/// The read goes on after this timeout, so the next attempt finds its result in the cache.
+/// How long a caller waits for a read. The read goes on afterwards, so the next attempt finds its result in the cache.
 pub(crate) const ARCHIVE_READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Blocks that spill to disk may use only 1/16 of the free space, because the commit log has priority.
 const FREE_BYTES_PER_SPILLED_BYTE: u64 = 16;
 
-/// Has no strong reference to the store, because the store owns it.
+/// The store owns this service, so the service has no strong reference to the store.
 #[derive(Debug)]
 pub(crate) struct ArchiveReads {
     /// `None` without `archiveLocation`.
@@ -42,6 +42,7 @@ pub(crate) struct ArchiveReads {
     stopping: CancellationToken,
     waits: BlockingReads,
     stats_wait_budget: Mutex<times::WaitBudget>,
+    /// The last hole found in each topic.
     holes: Mutex<BTreeMap<String, Hole>>,
 }
 
@@ -157,8 +158,8 @@ impl ArchiveReads {
         let read = self
             .reader()?
             .stream_from(self.unexpired(name, segments), queue_id, offset);
-        self.read_unless_in_hole(name, Hole { queue_id, offset }, read)
-            .await
+        let position = Hole { queue_id, offset };
+        self.read_unless_in_hole(name, position, read).await
     }
 
     /// The block with the first record at or after a queue offset. Fails if that would skip a hole.
@@ -172,8 +173,8 @@ impl ArchiveReads {
         let read = self
             .reader()?
             .block_from(self.unexpired(name, segments), queue_id, offset);
-        self.read_unless_in_hole(name, Hole { queue_id, offset }, read)
-            .await
+        let position = Hole { queue_id, offset };
+        self.read_unless_in_hole(name, position, read).await
     }
 
     async fn record_in_queue(
@@ -217,7 +218,7 @@ impl Archive for ArchiveReads {
             .with_entry(topic, |entry| entry.restored.clone());
         restored
             .flatten()
-            .is_some_and(|log| log.contains(&log_offset))
+            .is_some_and(|log_range| log_range.contains(&log_offset))
     }
 
     fn scan(

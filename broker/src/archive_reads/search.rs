@@ -32,7 +32,8 @@ impl ArchiveReads {
     ) -> Result<Option<MessageView>, ReadError> {
         if let Some(message) = message_at(store, log_offset)? {
             // A local and an archived message can have the same log offset, if the broker lost its store and accepted
-            // messages before `--restore-archive` ran. Use `likely_topic` to choose between them.
+            // messages before `--restore-archive` ran. The archived one wins if it is in the restored range of
+            // `likely_topic`.
             let restored_topic = likely_topic
                 .filter(|topic| *topic != message.topic() && self.replaces(topic, log_offset));
             if let Some(topic) = restored_topic
@@ -64,9 +65,8 @@ impl ArchiveReads {
         topics.retain(|topic| self.may_contain(topic, log_offset));
         // One topic's damaged segment must not hide another topic's message.
         let mut failure = None;
-        for topics in topics.chunks(MAX_CONCURRENT_TOPICS) {
-            for found in
-                join_all(topics.iter().map(|topic| self.record_at(topic, log_offset))).await
+        for chunk in topics.chunks(MAX_CONCURRENT_TOPICS) {
+            for found in join_all(chunk.iter().map(|topic| self.record_at(topic, log_offset))).await
             {
                 match found {
                     Ok(Some(record)) => return Ok(Some(record)),
@@ -80,8 +80,8 @@ impl ArchiveReads {
 
     fn may_contain(&self, topic: &str, log_offset: i64) -> bool {
         let segments = self.archived.segments(topic);
-        let next = segments.get(segments.partition_point(|segment| segment.to <= log_offset));
-        next.is_some_and(|segment| segment.from <= log_offset)
+        let candidate = segments.get(segments.partition_point(|segment| segment.to <= log_offset));
+        candidate.is_some_and(|segment| segment.from <= log_offset)
             && log_offset >= self.low_watermarks.log_offset(topic)
     }
 

@@ -43,15 +43,16 @@ impl Archiver {
         self.confirm_leading().await?;
         self.run_blocking(move |archiver| archiver.wait_until_readable(log_end))
             .await?;
-        // If this store comes from a backup, record that in the journal first. A master ignores the argument.
+        // If this store comes from a backup, record that in the journal first. Only a slave uses the offset passed.
         self.run_blocking(|archiver| archiver.record_restore(i64::MAX))
             .await?;
         let has_marker = self.read_marker().await?.is_some();
         let mut objects = self.list_objects().await?;
         let mut adopted = ArchiveAdoption::default();
         let archived_end = objects.values().flatten().map(|object| object.to).max();
-        // The archive has never been used.
-        if !has_marker && archived_end.is_none() && self.archived.owner().is_none() {
+        let is_archive_unused =
+            !has_marker && archived_end.is_none() && self.archived.owner().is_none();
+        if is_archive_unused {
             return Ok(adopted);
         }
         // If the journal has lost the segment lists, and the segments reach beyond the end of this commit log, they
@@ -174,12 +175,12 @@ impl Archiver {
                 .take(free_slots)
                 .map(|object| (object.upload_id, end)),
         );
-        // Restart the grace periods.
+        // Restart the grace periods after which expired segments are deleted.
         manifest.expired.clear();
         Ok(abandoned.count() as i64)
     }
 
-    /// Refuses a repair if a mistake in the settings would lose messages:
+    /// Refuses a repair in the two cases in which a mistake in the settings would lose messages:
     ///
     /// * Irreplaceable segments are missing, and so is the marker. `archiveLocation` may just point to the wrong place.
     /// * Segments were found for a topic without a retention time for the archive, so they would expire at once.

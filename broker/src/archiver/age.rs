@@ -37,7 +37,7 @@ impl Archiver {
     }
 
     /// The next offset of each queue after a segment. If the segment is missing or damaged, falls back to the start
-    /// offsets of the next segment, or to the queue ends in the topic's entry if no segment follows.
+    /// offsets of the next segment, or, if none follows, to the queue ends in the archive's table.
     async fn offsets_after(
         &self,
         topic: &str,
@@ -47,8 +47,10 @@ impl Archiver {
         if queues.is_empty() {
             let entry = self.entry(topic);
             if let Some(next) = entry.segments.iter().find(|next| next.from >= segment.to) {
-                let later = self.queues_of(topic, next).await?.into_iter();
-                return Ok(later.map(|(id, offsets)| (id, offsets.start)).collect());
+                let next_queues = self.queues_of(topic, next).await?.into_iter();
+                return Ok(next_queues
+                    .map(|(id, offsets)| (id, offsets.start))
+                    .collect());
             }
             queues = entry.queues;
         }
@@ -82,9 +84,9 @@ impl Archiver {
             }
             let changes =
                 Change::raise_low_watermark(&low_watermark, &topic, writer.max_queues_per_change());
-            let count = count_below(&archiver.store, &topic, &low_watermark);
+            let expired_messages = count_below(&archiver.store, &topic, &low_watermark);
             writer.write(changes)?;
-            log_expiry(&archiver.log, &topic, count);
+            log_expiry(&archiver.log, &topic, expired_messages);
             Ok(())
         })
         .await

@@ -86,17 +86,17 @@ impl Archiver {
         Ok(())
     }
 
-    /// Lists the objects once, to find manifests that deleted topics have left behind. A failure is retried, but not
-    /// reported.
+    /// Replaces the audit while no topic is archived. Lists the objects once, to find manifests that deleted topics
+    /// have left behind. A failure is retried, but not reported.
     pub(super) async fn audit_without_archived_topics(&self, audit: &mut Audit) {
         audit.next_due = None;
-        let is_owner = self
+        let has_written_marker = self
             .archived
             .owner()
             .is_some_and(|owner| owner.ownership == Ownership::Marked);
         if audit.has_listed
             || !audit.backoff.has_elapsed()
-            || !is_owner
+            || !has_written_marker
             || !self.is_writable_master()
         {
             return;

@@ -1,4 +1,5 @@
-//! Measures a topic's backlog. It is counted incrementally from consume queue entries, each of which is read once.
+//! Measures a topic's backlog of unarchived messages. It is counted incrementally from consume queue entries, each of
+//! which is read once.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -85,7 +86,11 @@ impl Archiver {
                 .insert(queue.queue_id(), start..cursor.offset());
         }
         if let Some((queue, offset)) = oldest_message {
-            let record = self.store.reader().checked_record(&queue, offset, None)?;
+            let already_read = None;
+            let record = self
+                .store
+                .reader()
+                .checked_record(&queue, offset, already_read)?;
             backlog.first_ms = record
                 .and_then(|record| Some(RecordRef::parse_slice(&record).ok()?.store_timestamp()));
         }

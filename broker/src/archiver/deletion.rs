@@ -37,11 +37,10 @@ impl Archiver {
     pub(super) fn collect_deletion_batches(&self, deletions: &mut Deletions) {
         deletions.retain(|_, batch| !batch.segments.is_empty());
         for topic in self.archived.topics() {
-            if self
+            let has_retired_segments = self
                 .archived
-                .with_entry(&topic, |entry| entry.retired.is_empty())
-                == Some(false)
-            {
+                .with_entry(&topic, |entry| !entry.retired.is_empty());
+            if has_retired_segments == Some(true) {
                 deletions
                     .entry(topic)
                     .or_insert_with_key(|topic| DeletionBatch {
@@ -63,14 +62,14 @@ impl Archiver {
             if batch.created_at.elapsed() < delay || batch.log_end > self.durable_end() {
                 continue;
             }
-            let remaining = batch.segments.len().saturating_sub(MAX_DELETIONS_PER_ROUND);
+            let left_for_later = batch.segments.len().saturating_sub(MAX_DELETIONS_PER_ROUND);
             let outcome = self
-                .delete_retired(topic, batch.segments.split_off(remaining))
+                .delete_retired(topic, batch.segments.split_off(left_for_later))
                 .await;
             batch.has_failed |= outcome.is_err();
             // Report a failure at once. Report success, which clears the topic's error, only when the whole batch has
             // succeeded.
-            if outcome.is_err() || remaining == 0 && !batch.has_failed {
+            if outcome.is_err() || left_for_later == 0 && !batch.has_failed {
                 self.record_job_outcome(Job::Deletion, topic, outcome);
             }
         }

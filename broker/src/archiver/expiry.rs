@@ -5,6 +5,8 @@
 //!    unless an operator has purged them.
 //! 2. It is retired.
 //! 3. Its object is deleted.
+//!
+//! A topic's *purge watermark* says how far purges have reached. Segments below it get no grace period.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,6 +38,7 @@ impl Archiver {
                 // Drop the cached manifests, since another master may change them.
                 self.manifests.lock().await.0.clear();
                 deletions = Deletions::default();
+                // Forget the errors of both jobs.
                 self.retain_job_errors(Job::Expiry, |_| false);
                 self.retain_job_errors(Job::Deletion, |_| false);
             } else if self.state.lock().last_failure.is_none() {
@@ -67,7 +70,7 @@ impl Archiver {
     /// If raising the low watermark fails, the other steps are still done.
     async fn expire_topic(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
         let mut manifests = self.manifests.lock().await;
-        let is_in_use = self.is_in_use(topic);
+        let was_in_use = self.is_in_use(topic);
         let watermark_result = self.raise_low_watermark(topic).await;
         let purged_below = self
             .archived
@@ -80,8 +83,9 @@ impl Archiver {
         if !cached.is_current(self.log.tables()) {
             self.save_manifest(topic, cached).await?;
         }
-        // The manifest is final if the topic was already out of use before the save above, and now has no entry.
-        if !is_in_use && self.archived.with_entry(topic, |_| ()).is_none() {
+        // The manifest is final if the topic had neither a recorded retention nor listed segments before the save
+        // above, and now has no entry in the archive's table.
+        if !was_in_use && self.archived.with_entry(topic, |_| ()).is_none() {
             manifests.0.remove(topic);
         }
         watermark_result

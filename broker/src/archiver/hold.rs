@@ -22,6 +22,8 @@ use super::{Archiver, write_edits};
 /// scanning, even with thousands of topics.
 const SCAN_DELAY_FACTOR: u32 = 50;
 const MAX_SCAN_DELAY: Duration = Duration::from_secs(2);
+const RETAIN_ALL: i64 = 0;
+const RETAIN_NOTHING: i64 = i64::MAX;
 
 pub(crate) struct RetentionHold {
     archiver: Arc<Archiver>,
@@ -31,7 +33,7 @@ pub(crate) struct RetentionHold {
     /// The `fileReservedTime` and `deadLetterReserveTime` with which those topics were selected.
     retention_settings: Option<(i64, i64)>,
     next_scan: Instant,
-    /// The commit log is retained from this offset on: 0 retains everything, and `i64::MAX` nothing.
+    /// The commit log is retained from this offset on.
     retain_from: i64,
     /// A higher value for `retain_from`, and the end of the log when it was computed. The value applies only once the
     /// log is durable up to that end, because a crash could still lose the journal records that list the new segments.
@@ -49,9 +51,9 @@ impl RetentionHold {
             retention_settings: None,
             next_scan: Instant::now(),
             retain_from: if archiver.archived.is_unused() {
-                i64::MAX
+                RETAIN_NOTHING
             } else {
-                0
+                RETAIN_ALL
             },
             pending_raise: None,
             restored_end: archiver
@@ -62,10 +64,10 @@ impl RetentionHold {
         }
     }
 
-    /// Recomputes the offset from which the log is retained, normally that of the oldest message in any backlog.
+    /// Recomputes the offset from which the log is retained, normally that of the oldest unarchived message.
     ///
-    /// `expects_journal` is true on a slave that gets its tables from its master's journal. Not every master writes
-    /// one.
+    /// `expects_journal` is true on a slave that gets its tables from its master's journal. Not every master writes a
+    /// journal.
     pub(crate) async fn advance(&mut self, expects_journal: bool) {
         // A store restored from a backup may share its archive with the broker that was backed up. Keep trying to
         // record the restore in the journal, so that all replicas know of it. `Ok(true)` means done.
@@ -88,19 +90,19 @@ impl RetentionHold {
                 || journal.gap().is_some()
                 || expects_journal && !journal.is_source_of_tables());
         if lacks_tables {
-            self.move_towards(0);
+            self.move_towards(RETAIN_ALL);
         } else if self.long_retention_topics.is_empty() && archiver.archived.is_empty() {
-            if self.retain_from < i64::MAX {
+            if self.retain_from < RETAIN_NOTHING {
                 archiver.state.lock().backlogs = Arc::default();
-                self.move_towards(i64::MAX);
+                self.move_towards(RETAIN_NOTHING);
             }
         } else if self.next_scan <= Instant::now() {
             let started = Instant::now();
             let topics = self.long_retention_topics.clone();
-            let needed = archiver
+            let needed_from = archiver
                 .run_blocking(move |archiver| Ok(archiver.scan_backlogs(&topics)))
                 .await;
-            self.move_towards(needed.unwrap_or(0));
+            self.move_towards(needed_from.unwrap_or(RETAIN_ALL));
             self.next_scan =
                 Instant::now() + (started.elapsed() * SCAN_DELAY_FACTOR).min(MAX_SCAN_DELAY);
         }
@@ -114,10 +116,10 @@ impl RetentionHold {
         if archiver.update_cleaner_blocked(from)
             && archiver.config.get().archive.when_disk_full == WhenDiskFull::Drop
         {
-            let dropped = archiver
+            let dropped_below = archiver
                 .run_blocking(Archiver::drop_oldest_file_if_full)
                 .await;
-            from = from.max(dropped.unwrap_or(0));
+            from = from.max(dropped_below.unwrap_or(0));
         }
         archiver.log.hold_for_archive(from);
     }
@@ -160,18 +162,18 @@ impl RetentionHold {
 }
 
 impl Archiver {
-    /// Measures each topic's unarchived messages, and returns the offset from which the archive needs the log. Blocks
-    /// on disk I/O.
+    /// Measures each topic's backlog of unarchived messages, and returns the offset from which the archive needs the
+    /// log. Blocks on disk I/O.
     fn scan_backlogs(&self, long_retention_topics: &BTreeSet<String>) -> i64 {
         // Messages after this offset may not be in their consume queues yet.
         let dispatched = self.store.dispatcher().position().get();
-        let earlier = self.state.lock().backlogs.clone();
+        let previous_backlogs = self.state.lock().backlogs.clone();
         let owns_archive = self.has_seen_own_marker();
         let mut topics = BTreeSet::from_iter(self.archived.topics());
         topics.extend(long_retention_topics.iter().cloned());
         topics.extend(self.long_retention_retry_topics());
         let mut backlogs = BTreeMap::new();
-        let mut needed = dispatched;
+        let mut needed_from = dispatched;
         for topic in topics {
             // On failure the next scan tries again. Until then, `long_retention_hours` below still retains the log for
             // the topic.
@@ -179,7 +181,10 @@ impl Archiver {
             if !owns_archive {
                 // This broker has not found its owner id in the marker, so it may be unable to read the uploaded
                 // segments. Keep their messages in the log too, so that it can serve them if it becomes master.
-                needed = needed.min(self.first_archived_offset_in_log(&topic).unwrap_or(needed));
+                needed_from = needed_from.min(
+                    self.first_archived_offset_in_log(&topic)
+                        .unwrap_or(needed_from),
+                );
             }
             if self
                 .recorded_hours(&topic)
@@ -190,15 +195,15 @@ impl Archiver {
             }
             // If a queue cannot be read, assume the largest possible backlog. The upload reports the error.
             let backlog = self
-                .backlog(&topic, earlier.get(&topic), dispatched)
+                .backlog(&topic, previous_backlogs.get(&topic), dispatched)
                 .unwrap_or_else(|_| Some(self.unknown_backlog(&topic)));
             if let Some(backlog) = backlog {
-                needed = needed.min(backlog.first_log_offset);
+                needed_from = needed_from.min(backlog.first_log_offset);
                 backlogs.insert(topic, backlog);
             }
         }
         self.state.lock().backlogs = Arc::new(backlogs);
-        needed
+        needed_from
     }
 
     /// The topic's effective retention, if it exceeds the commit log's.
@@ -229,7 +234,7 @@ impl Archiver {
         let recorded = tables.recorded_retention_hours(topic);
         // A topic that needs the archive records its retention time, and any other topic normally records 0. But 0
         // erases the recorded time, which a future master with a shorter log retention must still honour. So record 0
-        // only if the topic's own `reserve.time` is at least as long.
+        // only if the topic's own `reserve.time` is at least as long as the recorded time.
         let attribute_covers_recorded =
             topic_retention_hours(&tables.topics.entry(topic)?) >= Some(recorded);
         self.long_retention_hours(topic)
@@ -313,7 +318,7 @@ impl Archiver {
             let dropped = self.messages_in(topic, self.unarchived_from(topic)..oldest_file_end)?;
             let messages = count_offsets(&dropped);
             if messages > 0 {
-                let total = self
+                let total_lost = self
                     .archived
                     .with_entry(topic, |entry| entry.lost)
                     .unwrap_or(0)
@@ -321,7 +326,7 @@ impl Archiver {
                 write_edits(
                     &mut writer,
                     topic,
-                    loss_edits(&dropped, oldest_file_end, total),
+                    loss_edits(&dropped, oldest_file_end, total_lost),
                 )?;
                 tracing::error!(
                     topic,

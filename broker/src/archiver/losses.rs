@@ -53,15 +53,16 @@ pub(super) fn regained_by(losses: &Losses, found: &Description) -> Vec<QueueRang
 
 /// The queue offsets that are missing between two adjacent segments.
 pub(super) fn gaps_between(earlier: &QueueRanges, later: &QueueRanges) -> Vec<QueueRange> {
-    let gap = earlier.iter().filter_map(|(id, offsets)| {
+    let gaps = earlier.iter().filter_map(|(id, offsets)| {
         Some(QueueRange {
             queue_id: *id,
             offsets: offsets.end..later.get(id)?.start,
         })
     });
-    gap.filter(|gap| !gap.offsets.is_empty()).collect()
+    gaps.filter(|gap| !gap.offsets.is_empty()).collect()
 }
 
+/// Extends each queue's range in `covered` to the end of its range in `segment`.
 pub(super) fn advance_past(covered: &mut QueueRanges, segment: &QueueRanges) {
     for (id, offsets) in covered {
         offsets.end = offsets
@@ -101,9 +102,9 @@ impl Archiver {
         if starts.is_empty() {
             return Ok(());
         }
-        let found = starts.clone();
+        let starts_for_edit = starts.clone();
         self.edit(topic, move |entry| {
-            let queues = found.iter().filter_map(|start| {
+            let queues = starts_for_edit.iter().filter_map(|start| {
                 let offsets = entry.queues.get(&start.queue_id)?;
                 is_unknown(offsets).then_some((start.queue_id, start.offset..offsets.end))
             });
@@ -176,14 +177,20 @@ impl Archiver {
         if missing.is_empty() && !self.reads.holes().contains_key(topic) {
             // No hole is known, but there may be one that no reader has hit yet, for example after a journal repair or
             // an interrupted takeover of the archive. Search for it.
-            let live = self.reads.unexpired(topic, &listed).segments;
-            if self.find_gaps(topic, live, starts.clone()).await?.in_holes == 0 {
+            let unexpired = self.reads.unexpired(topic, &listed).segments;
+            if self
+                .find_gaps(topic, unexpired, starts.clone())
+                .await?
+                .in_holes
+                == 0
+            {
                 return Ok(0);
             }
         }
         self.edit(topic, |_| unlist_edits(missing).into()).await?;
         // First upload again what the commit log still has of the missing segments.
-        self.refill(topic, &[]).await?;
+        let faulty_segments = &[];
+        self.refill(topic, faulty_segments).await?;
         let entry = self.entry(topic);
         let tally = self
             .find_gaps(
@@ -192,8 +199,8 @@ impl Archiver {
                 starts,
             )
             .await?;
-        // Messages in holes are new losses. Those in `tally.skipped` are new only beyond the number of unlocated
-        // losses, which `entry.lost` already includes.
+        // Messages in holes are new losses. But `tally.skipped` may include *unlocated* losses, of which only the count
+        // is recorded. `entry.lost` already has those, so only the excess is new.
         let total = entry.lost + tally.in_holes + (tally.skipped - entry.unlocated_losses()).max(0);
         let edits = loss_edits(&tally.ranges, entry.skipped_to.max(tally.log_end), total);
         self.edit(topic, move |current| {

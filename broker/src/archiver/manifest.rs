@@ -66,7 +66,8 @@ impl Archiver {
         let has_objects = self.archived.with_entry(topic, |entry| {
             !entry.segments.is_empty() || !entry.retired.is_empty()
         });
-        // The owner saves the manifest even if the topic has no objects, since it may be uploading the first segment.
+        // The set that owns the archive saves the manifest even if the topic has no objects, since the first segment
+        // may be uploading.
         if !has_objects.is_some_and(|has_objects| has_objects || self.has_seen_own_marker()) {
             return Ok(());
         }
@@ -163,24 +164,25 @@ impl Archiver {
         manifest.purged = entry
             .purged
             .unwrap_or_else(|| manifest.low_watermark.clone());
-        // A restore ignores segments below `gone_below`. Raise it past the retired ones before the first listed one.
+        // A restore ignores segments below `gone_below`. Raise it past the retired segments that precede the first
+        // listed segment.
         let first_listed = entry
             .segments
             .first()
             .map_or(self.log.end(), |first| first.from);
-        let ends = entry.retired.values().map(|segment| segment.to);
-        let gone = ends
+        let retired_ends = entry.retired.values().map(|segment| segment.to);
+        let gone_below = retired_ends
             .filter(|end| *end <= first_listed)
             .fold(manifest.gone_below, i64::max);
         // Raise `gone_below` past the purged messages too. Cap it at the first listed segment, because the stored value
         // may come from a previous owner of the archive, whose log went further.
-        manifest.gone_below = gone.max(manifest.purged.below).min(first_listed);
-        let live = self.reads.unexpired(topic, &entry.segments).segments;
-        // No gap between neighbours would reveal the loss of the first or the last segment.
-        manifest.boundary_segments = live
+        manifest.gone_below = gone_below.max(manifest.purged.below).min(first_listed);
+        let unexpired = self.reads.unexpired(topic, &entry.segments).segments;
+        // Record the first and the last segment. If one of them is lost, no gap between two others would show it.
+        manifest.boundary_segments = unexpired
             .first()
             .into_iter()
-            .chain(live.last())
+            .chain(unexpired.last())
             .copied()
             .collect();
         manifest.boundary_segments.dedup();

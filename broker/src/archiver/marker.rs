@@ -1,6 +1,6 @@
-//! Checks that the archive belongs to this broker set, whose journal holds the same random owner id as the marker. This
-//! keeps a folder that is not mounted, or not shared by all members, from being mistaken for an empty archive. It also
-//! keeps a second broker of the same name from writing.
+//! Checks that the archive belongs to this broker set: the archive's marker and the set's journal must hold the same
+//! random owner id. The check keeps a folder that is not mounted, or not shared by all members, from being mistaken for
+//! an empty archive. It also keeps a second broker of the same name from writing.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -48,22 +48,23 @@ impl Archiver {
 
     /// Whether the marker had this broker set's id when it was last read.
     pub(super) fn has_seen_own_marker(&self) -> bool {
-        let marker = self.state.lock().marker_owner_id;
-        self.archived
-            .owner()
-            .is_some_and(|owner| owner.ownership == Ownership::Marked && marker == Some(owner.id))
+        let marker_id = self.state.lock().marker_owner_id;
+        self.archived.owner().is_some_and(|owner| {
+            owner.ownership == Ownership::Marked && marker_id == Some(owner.id)
+        })
     }
 
     /// Whether this broker may only read the archive until an operator takes it over with `mqadmin archive adopt`.
     pub(super) fn awaits_adoption(&self) -> bool {
-        let marker = self.state.lock().marker_owner_id;
+        let marker_id = self.state.lock().marker_owner_id;
         let owner = self.archived.owner();
         let is_restored = owner.is_some_and(|owner| owner.ownership == Ownership::Restored);
-        is_restored || marker.is_some() && marker != owner.map(|owner| owner.id)
+        is_restored || marker_id.is_some() && marker_id != owner.map(|owner| owner.id)
     }
 
     /// Whether this store comes from a backup and so may only read the archive, but the missing uploads do not hold up
-    /// the cleaner. That state is normal when an operator opens a backup to rescue messages or to practise a restore.
+    /// the deletion of old log files. That state is normal when an operator opens a backup to rescue messages or to
+    /// practise a restore.
     pub(crate) fn only_reads_without_harm(&self) -> bool {
         let owner = self.archived.owner();
         let state = self.state.lock();
@@ -185,7 +186,7 @@ impl Archiver {
     /// replicas and masters, and removes the file. Returns `false` if it must be called again later. Blocks on disk
     /// I/O.
     ///
-    /// `restored_end` is the end of the log at startup, by which a slave recognises its master's new records.
+    /// `restored_end` is the end of the log at startup. On a slave, later records come from its master.
     pub(super) fn record_restore(&self, restored_end: i64) -> Result<bool, Refusal> {
         let file = self.restored_file();
         if !file.exists() {

@@ -8,8 +8,8 @@
 //!
 //! - A segment covers the log offsets `from..to`. A topic's *backlog* is its messages that are not archived yet.
 //! - A topic's *entry* is what the journal knows about its archive: its segment list, its archived queue offsets, and
-//!   its losses. A loss is *unlocated* if only its count is recorded, as in earlier releases. Readers also skip a gap
-//!   that such a loss may explain.
+//!   its losses. A loss is *unlocated* if only its number of messages is recorded, as in earlier releases. Readers
+//!   skip a gap that an unlocated loss may explain, as they skip a lost one.
 //! - A topic's manifest may be older than its entry.
 //! - The marker holds the id of the archive's *owner*. An operator makes a set the owner by *adopting* the archive
 //!   (`adopt.rs`).
@@ -135,14 +135,14 @@ pub(crate) fn open_storage(
 
 /// Percent-encodes a cluster or broker name, which may be `..` or contain a slash.
 fn folder_name(name: &str) -> String {
-    let escaped = |byte: u8| {
+    let escape = |byte: u8| {
         if byte.is_ascii_alphanumeric() || b"-_".contains(&byte) {
             char::from(byte).to_string()
         } else {
             format!("%{byte:02X}")
         }
     };
-    name.bytes().map(escaped).collect()
+    name.bytes().map(escape).collect()
 }
 
 impl Archiver {
@@ -208,12 +208,12 @@ impl Archiver {
     async fn edit(
         self: &Arc<Self>,
         topic: &str,
-        edits: impl FnOnce(&ArchivedTopic) -> Vec<ArchiveEdit> + Send + 'static,
+        compute_edits: impl FnOnce(&ArchivedTopic) -> Vec<ArchiveEdit> + Send + 'static,
     ) -> Result<(), Refusal> {
         let topic = topic.to_owned();
         self.run_blocking(move |archiver| {
             let mut writer = archiver.log.writer()?;
-            let edits = edits(&archiver.entry(&topic));
+            let edits = compute_edits(&archiver.entry(&topic));
             write_edits(&mut writer, &topic, edits)
         })
         .await
@@ -234,11 +234,11 @@ impl Archiver {
 
     /// The log offset from which a topic's messages still have to be archived.
     fn unarchived_from(&self, topic: &str) -> i64 {
-        let archived = self
+        let archived_end = self
             .archived
             .with_entry(topic, ArchivedTopic::end)
             .unwrap_or(0);
-        archived
+        archived_end
             .max(self.log.tables().low_watermarks.log_offset(topic))
             .max(self.store.log().min_offset().get())
     }

@@ -27,10 +27,10 @@ fn is_marker_or_manifest(name: &str) -> bool {
 
 /// Whether this is the name of a temporary file that a crash has left in a folder archive.
 fn is_temporary_file(name: &str) -> bool {
-    let parts = name
+    let name_and_random = name
         .strip_suffix(".tmp")
         .and_then(|name| name.rsplit_once('.'));
-    parts.is_some_and(|(name, random)| {
+    name_and_random.is_some_and(|(name, random)| {
         u64::from_str_radix(random, 16).is_ok()
             && (is_marker_or_manifest(name) || Segment::of_name(name).is_some())
     })
@@ -68,7 +68,7 @@ impl Archiver {
                 Err(refusal) => report.kept.push(fault(object.name, refusal.remark.into())),
             }
         }
-        let mut outcome = Ok(());
+        let mut deletion_result = Ok(());
         if remove {
             for orphan in &report.objects {
                 match self
@@ -83,7 +83,7 @@ impl Archiver {
                         // Continue only if the failure is limited to this object. `check_owner` fails if the storage is
                         // down or no longer ours.
                         self.check_owner().await?;
-                        outcome = Err(refusal);
+                        deletion_result = Err(refusal);
                     }
                 }
             }
@@ -92,7 +92,7 @@ impl Archiver {
         report.bytes = report.objects.iter().map(|orphan| orphan.bytes).sum();
         report.objects.truncate(MAX_REPORTED);
         report.kept.truncate(MAX_REPORTED);
-        outcome.map(|()| report)
+        deletion_result.map(|()| report)
     }
 
     /// The object names of the listed and the retired segments.
@@ -143,12 +143,12 @@ impl Archiver {
     }
 
     /// Whether the listed segments have a byte-identical copy of every record in `unlisted`. Records below the log
-    /// offset `from` are ignored.
+    /// offset `purged_below` are ignored.
     async fn is_redundant(
         &self,
         reader: &Reader,
         unlisted: &Description,
-        from: i64,
+        purged_below: i64,
     ) -> io::Result<bool> {
         let name = &unlisted.topic;
         let candidate = Topic {
@@ -168,7 +168,7 @@ impl Archiver {
             {
                 for entry in block.entries_from(offsets.start) {
                     offsets.start = entry.offset + 1;
-                    if entry.log_offset < from {
+                    if entry.log_offset < purged_below {
                         continue;
                     }
                     let listed_block = reader.block_from(listed, queue_id, entry.offset).await?;

@@ -30,6 +30,7 @@ impl Archiver {
                 continue;
             };
             let begins_in_gap = object.from < next_listed.from && next_listed.from < object.to;
+            // A prefix that lies wholly below the low watermark has only hidden messages.
             if !begins_in_gap
                 || next_listed.from <= self.log.tables().low_watermarks.log_offset(topic)
             {
@@ -38,8 +39,8 @@ impl Archiver {
             let Some(prefix) = self.upload_prefix(topic, object, next_listed.from).await? else {
                 continue;
             };
-            let objects = [objects, &[prefix]].concat();
-            let repair = self.plan_repair(topic, &objects).await?;
+            let objects_with_prefix = [objects, &[prefix]].concat();
+            let repair = self.plan_repair(topic, &objects_with_prefix).await?;
             if repair.found.contains(&prefix) {
                 self.run_blocking(move |archiver| archiver.write_repair(repair))
                     .await?;
@@ -63,7 +64,8 @@ impl Archiver {
         let Some(original) = self.describe(topic, object).await? else {
             return Ok(None);
         };
-        let copy = copy_prefix(self.storage()?, &original, below, fastrand::u64(..));
+        let (storage, upload_id) = (self.storage()?, fastrand::u64(..));
+        let copy = copy_prefix(storage, &original, below, upload_id);
         let Ok((bytes, prefix)) = self.read_with_timeout(LONG_TIMEOUT, copy).await? else {
             return Ok(None);
         };

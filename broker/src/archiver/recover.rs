@@ -28,6 +28,7 @@ impl Archiver {
     ) -> Result<ArchiveRecovery, Refusal> {
         let _write_guard = self.write_lock.lock().await;
         let mut manifests = self.manifests.lock().await;
+        // Fail if this broker has no archive.
         self.storage()?;
         self.confirm_leading().await?;
         let current_hours = self.retention_hours(topic);
@@ -43,7 +44,7 @@ impl Archiver {
         let mut recovery = ArchiveRecovery::default();
         recovery.hours = self.retention_hours(topic);
         let entry = self.entry(topic);
-        if let Some((oldest, watermark)) = entry
+        if let Some((oldest_segment, watermark)) = entry
             .segments
             .first()
             .zip(self.log.tables().low_watermarks.get(topic))
@@ -59,7 +60,7 @@ impl Archiver {
             // If a longer retention time would recover more, tell the operator that time.
             let without_age_limit = self.lowest_watermark(topic, &entry, &watermark, 0).await?;
             recovery.hours_for_all = (without_age_limit.first_offsets != lowered.first_offsets)
-                .then(|| self.hours_to_keep(oldest.first_ms));
+                .then(|| self.hours_to_keep(oldest_segment.first_ms));
             recovery.messages = lowered
                 .first_offsets
                 .iter()
@@ -83,7 +84,8 @@ impl Archiver {
                 self.save_manifest(topic, cached).await?;
                 // Messages that expired before their upload leave gaps between segments. Upload those that the commit
                 // log still has.
-                self.refill(topic, &[]).await?;
+                let faulty_segments = &[];
+                self.refill(topic, faulty_segments).await?;
                 tracing::warn!(
                     topic,
                     recovery.messages,
@@ -130,13 +132,13 @@ impl Archiver {
             // Move each queue's start back to its first message since `since_ms`, but never to a message that is purged
             // or was not archived.
             for (id, first) in &mut watermark.first_offsets {
-                let since = self
+                let first_since = self
                     .with_timeout(SHORT_TIMEOUT, reader.first_since(topic, *id, since_ms))
                     .await?;
-                let start = entry.queues.get(id).map_or(0, |offsets| offsets.start);
-                *first = since
+                let archive_start = entry.queues.get(id).map_or(0, |offsets| offsets.start);
+                *first = first_since
                     .unwrap_or(0)
-                    .max(start)
+                    .max(archive_start)
                     .max(purged.first_offset(*id))
                     .min(*first);
             }

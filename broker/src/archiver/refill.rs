@@ -32,10 +32,10 @@ impl Archiver {
         let mut position = rebuildable.start;
         // The segment just uploaded, if it directly precedes the current one.
         let mut previous = None;
-        for segment in &entry.segments[entry
+        let first_index = entry
             .segments
-            .partition_point(|segment| segment.to <= rebuildable.start)..]
-        {
+            .partition_point(|segment| segment.to <= rebuildable.start);
+        for segment in &entry.segments[first_index..] {
             // Fill the gap before this segment, which may take several uploads.
             while position < segment.from
                 && let Some(added) = self
@@ -50,12 +50,14 @@ impl Archiver {
             // uploaded. It must then be rebuilt too.
             let is_stale = match previous.take() {
                 Some(previous) => {
-                    let earlier = self.queues_of(topic, &previous).await?;
-                    let later = self.queues_of(topic, segment).await?;
-                    !precedes(&earlier, &later)
-                        || earlier
+                    let earlier_queues = self.queues_of(topic, &previous).await?;
+                    let later_queues = self.queues_of(topic, segment).await?;
+                    let omits_queue = || {
+                        earlier_queues
                             .iter()
-                            .any(|(id, offsets)| offsets.end > 0 && !later.contains_key(id))
+                            .any(|(id, offsets)| offsets.end > 0 && !later_queues.contains_key(id))
+                    };
+                    !precedes(&earlier_queues, &later_queues) || omits_queue()
                 }
                 None => false,
             };
@@ -92,7 +94,7 @@ impl Archiver {
         let max_bytes = replaced.map_or(self.config.get().archive.segment_bytes.0 as usize, |_| {
             usize::MAX
         });
-        let start = PhysicalOffset(log_range.start);
+        let range_start = PhysicalOffset(log_range.start);
         let name = topic.to_owned();
         let built = self
             .run_blocking(move |archiver| archiver.build(&name, log_range, max_bytes))
@@ -115,7 +117,7 @@ impl Archiver {
             let store = &archiver.store;
             // Give up if the topic or this part of the log was deleted meanwhile.
             if store.is_deleted(&topic, PhysicalOffset(segment.from))
-                || start < store.log().min_offset()
+                || range_start < store.log().min_offset()
             {
                 return Ok(None);
             }

@@ -35,8 +35,9 @@ pub(super) struct Repair {
     queues: QueueRanges,
     /// The offsets in `found` that had been recorded as lost.
     regained: Vec<QueueRange>,
-    /// The number of messages in `found` that may have been counted as unlocated losses. Their segment begins below
-    /// `skipped_to`, but regains no offset that is recorded as lost.
+    /// The number of messages in `found` that may have been counted as lost without their offsets (`unlocated_losses`).
+    /// Their segment begins where the archiver has given up uploading (below `skipped_to`), but regains no offset that
+    /// is recorded as lost.
     maybe_regained: i64,
 }
 
@@ -206,10 +207,10 @@ impl Archiver {
         {
             return Ok(false);
         }
-        let local = self
+        let local_offsets = self
             .run_blocking(move |archiver| archiver.local_offsets(&topic, segment.to))
             .await?;
-        widen_ranges(&mut later_offsets, local);
+        widen_ranges(&mut later_offsets, local_offsets);
         let next_offset = |id| later_offsets.get(id).map(|later| later.start);
         // A segment of a deleted topic with the same name may fit by chance, so each of the candidate's queues must
         // also exist in `later_offsets`. The risk is greatest if no listed segment precedes the candidate and no loss
@@ -297,7 +298,7 @@ impl Archiver {
         let still_lost =
             entry.lost - count_offsets(&regained) - maybe_regained.min(entry.unlocated_losses());
         widen_ranges(&mut queues, entry.queues);
-        let added = [
+        let list_updates = [
             ArchiveEdit::Queues(queues.into_iter().collect()),
             ArchiveEdit::Added(found),
             ArchiveEdit::Lost {
@@ -310,7 +311,7 @@ impl Archiver {
             &topic,
             unlist_edits(replaced)
                 .into_iter()
-                .chain(added)
+                .chain(list_updates)
                 .chain(regained.into_iter().map(ArchiveEdit::Regained)),
         )?;
         Ok(missing)
@@ -340,6 +341,7 @@ pub(super) fn queue_ends(topic: &str, queues: &QueueRanges, max_queues: usize) -
         .collect()
 }
 
+/// Whether `segment` shares log offsets with a segment of `list`, which must be in log order.
 pub(super) fn overlaps(list: &[Segment], segment: &Segment) -> bool {
     let next = list.get(list.partition_point(|known| known.to <= segment.from));
     next.is_some_and(|next| next.from < segment.to)

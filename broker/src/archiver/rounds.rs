@@ -1,7 +1,7 @@
 //! The archiver's upload loop, and its error reporting. The expiry loop is started here too.
 //!
-//! In each round, every member checks the marker if that is due. A master then audits the archive, and uploads new
-//! messages.
+//! In each round, every member of the set checks the marker if a check is due. A master then audits the archive, and
+//! uploads new messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,8 +84,9 @@ impl Archiver {
             *audit = Audit::default();
         }
         if self.config.get().is_slave() || self.archived.is_empty() {
-            self.retain_job_errors(Job::Upload, |_| false);
-            self.retain_job_errors(Job::Audit, |_| false);
+            let keep_none = |_: &str| false;
+            self.retain_job_errors(Job::Upload, keep_none);
+            self.retain_job_errors(Job::Audit, keep_none);
         }
         if self.archived.is_empty() {
             self.audit_without_archived_topics(audit).await;
@@ -143,8 +144,8 @@ impl Archiver {
     }
 
     pub(super) fn retain_job_errors(&self, job: Job, is_needed: impl Fn(&str) -> bool) {
-        let faults = &mut self.state.lock().topic_errors;
-        faults.retain(|(failed, topic), _| *failed != job || is_needed(topic));
+        let errors = &mut self.state.lock().topic_errors;
+        errors.retain(|(failed_job, topic), _| *failed_job != job || is_needed(topic));
     }
 
     /// Only the first of consecutive failures is logged.

@@ -50,7 +50,7 @@ impl Archiver {
             .collect();
         let is_read_only = self.awaits_adoption();
         let problem = self.problem();
-        let due_bytes = self
+        let bytes_due_for_deletion = self
             .log
             .local_deletion_offset()
             .map(|below| below - self.store.log().min_offset().get());
@@ -59,7 +59,10 @@ impl Archiver {
             location: self.storage.as_ref().map(ToString::to_string),
             is_read_only,
             problem,
-            held_bytes: state.cleaner_blocked.and(due_bytes).unwrap_or(0),
+            held_bytes: state
+                .cleaner_blocked
+                .and(bytes_due_for_deletion)
+                .unwrap_or(0),
             uploaded_segments: state.uploaded_segments,
             uploaded_bytes: state.uploaded_bytes,
             failures: state.failure_count,
@@ -77,7 +80,7 @@ impl Archiver {
         let segments = self.reads.unexpired(topic, &all_segments).segments;
         let entry = self.entry(topic);
         let low_watermarks = &self.log.tables().low_watermarks;
-        let counts = entry.queues.iter().map(|(&id, offsets)| {
+        let messages_per_queue = entry.queues.iter().map(|(&id, offsets)| {
             let first = offsets
                 .start
                 .max(low_watermarks.first_queue_offset(topic, id));
@@ -89,7 +92,7 @@ impl Archiver {
         status.hours = self.retention_hours(topic);
         status.segments = segments.len() as i64;
         status.expired_segments = (all_segments.len() - segments.len()) as i64;
-        status.messages = counts.sum();
+        status.messages = messages_per_queue.sum();
         status.bytes = segments.iter().map(|segment| segment.length as i64).sum();
         status.waiting_messages = backlog.map_or(0, |backlog| backlog.messages);
         status.waiting_since_ms = backlog.and_then(|backlog| backlog.first_ms);

@@ -24,8 +24,8 @@ const PART_LEN: usize = 8 << 20;
 const PART_TIMEOUT: Duration = Duration::from_secs(60);
 /// While producers send, an upload that is not urgent waits this many times as long as the last segment took to build.
 const THROTTLE_FACTOR: u32 = 15;
-/// A backlog is due after half of the log's retention time at the latest. This minimum keeps messages batched with
-/// `fileReservedTime=0`.
+/// A backlog is due after half of the log's retention time at the latest. That half counts as at least this long, so
+/// that messages are still batched with `fileReservedTime=0`.
 const MIN_HALF_RETENTION_MS: i64 = 1_000;
 
 #[derive(Default)]
@@ -91,7 +91,7 @@ impl Archiver {
             .is_none_or(|first_ms| age_ms(first_ms) >= delay_ms);
         // This broker or a slave wants to delete log files that hold part of the backlog. `None` (nothing to delete)
         // compares lowest.
-        let blocks_cleaner = self
+        let blocks_deletion = self
             .log
             .local_deletion_offset()
             .max(self.log.slave_deletion_offset())
@@ -101,7 +101,7 @@ impl Archiver {
             .throttled_until
             .is_none_or(|until| until <= Instant::now());
         backlog.first_log_offset < self.durable_end()
-            && (is_old || blocks_cleaner || is_full && is_unthrottled)
+            && (is_old || blocks_deletion || is_full && is_unthrottled)
     }
 
     async fn upload(self: &Arc<Self>, topic: &str, uploads: &mut Uploads) -> Result<(), Refusal> {
@@ -151,14 +151,14 @@ impl Archiver {
         self.with_timeout(PART_TIMEOUT, upload.finish()).await
     }
 
-    /// Lists an uploaded segment in the journal. The segment was built and uploaded without the journal's lock. So this
-    /// returns `false`, and lists nothing, if meanwhile the topic's archived end has moved or the topic may have been
-    /// deleted.
+    /// Lists an uploaded segment in the journal. The segment was built and uploaded without the journal's lock, so the
+    /// topic's archived end may have moved meanwhile, or the topic may have been deleted. In either case, this lists
+    /// nothing and returns `false`.
     fn commit_segment(&self, topic: &str, built: BuiltSegment) -> Result<bool, Refusal> {
         let mut writer = self.log.writer()?;
         let start = PhysicalOffset(built.log_range.start);
-        // The store remembers a deletion only while it has that part of the log. So a deletion cannot be ruled out once
-        // the segment's start has left the log.
+        // The store remembers a topic's deletion only while the log has the deleted messages. So a deletion cannot be
+        // ruled out once the segment's start has left the log.
         let may_be_deleted =
             self.store.is_deleted(topic, start) || start < self.store.log().min_offset();
         let edits = self.archived.with_entry(topic, |entry| {

@@ -16,7 +16,7 @@ use super::losses::{advance_past, gaps_between};
 use super::relist::QueueRanges;
 use super::{Archiver, LONG_TIMEOUT, SHORT_TIMEOUT};
 
-/// A request starts no further segment after this time, or after `MAX_PAGE_SEGMENTS` segments.
+/// A page is the run of segments that one request verifies. It ends after this time, or after `MAX_PAGE_SEGMENTS`.
 const MAX_PAGE_TIME: Duration = Duration::from_secs(2);
 const MAX_PAGE_SEGMENTS: i64 = 256;
 
@@ -35,21 +35,21 @@ impl Archiver {
         only_topic: Option<&str>,
         after: Option<&str>,
     ) -> Result<ArchiveCheck, Refusal> {
+        // Fails if there is no archive storage.
         self.storage()?;
-        // The topic and the commit log offset at which this page begins.
-        let position = after.map_or(Ok(("", 0)), parse_position)?;
+        let (start_topic, start_log_offset) = after.map_or(Ok(("", 0)), parse_position)?;
         let started = Instant::now();
         let mut report = ArchiveCheck::default();
         let mut topics = self.archived.topics();
         topics.retain(|topic| {
-            topic.as_str() >= position.0 && only_topic.is_none_or(|only_topic| only_topic == topic)
+            topic.as_str() >= start_topic && only_topic.is_none_or(|only_topic| only_topic == topic)
         });
         for topic in topics {
             let listed = self.archived.segments(&topic);
-            let live = self.reads.unexpired(&topic, &listed).segments;
-            let (verified, unverified) = live.split_at(
-                live.partition_point(|segment| (topic.as_str(), segment.from) < position),
-            );
+            let unexpired = self.reads.unexpired(&topic, &listed).segments;
+            let (verified, unverified) = unexpired.split_at(unexpired.partition_point(|segment| {
+                (topic.as_str(), segment.from) < (start_topic, start_log_offset)
+            }));
             // For each queue, `covered` ends at the offset at which the next segment should start. Initially that is
             // the queue's first archived offset or, on a later page, the end of the last verified segment.
             let mut covered = self.archive_starts(&topic);
@@ -172,8 +172,8 @@ impl Archiver {
     /// Confirms that this broker is still master, and so has the current segment list. Commands that change the archive
     /// need this.
     ///
-    /// It replicates a metadata record that changes nothing. If the broker was replaced without knowing it, its slaves
-    /// do not acknowledge the record.
+    /// The check replicates a journal record that changes nothing. If the broker was replaced without knowing it, its
+    /// slaves do not acknowledge the record.
     pub(super) async fn confirm_leading(self: &Arc<Self>) -> Result<(), Refusal> {
         self.run_blocking(|archiver| {
             let mut writer = archiver.log.writer()?;

@@ -39,7 +39,7 @@ impl Identity {
     /// The address to register with the name servers. It follows run-time changes of `brokerIP1` and `listenPort`,
     /// because a container learns its mapped port only after it has started.
     pub(crate) fn address_in_routes(&self, config: &BrokerConfig) -> String {
-        let (host, port) = self.address.rsplit_once(':').unwrap_or_default();
+        let (host, bound_port) = self.address.rsplit_once(':').unwrap_or_default();
         let host = config
             .broker
             .broker_ip1
@@ -47,12 +47,13 @@ impl Identity {
             .map_or_else(|| host.to_owned(), bracketed);
         match config.server.listen_port {
             // Port 0 lets the system choose, so keep the port that was bound at startup.
-            0 => format!("{host}:{port}"),
+            0 => format!("{host}:{bound_port}"),
             port => format!("{host}:{port}"),
         }
     }
 }
 
+/// Puts an IPv6 address in brackets, so that a port can follow it.
 pub(crate) fn bracketed(host: &str) -> String {
     if host.contains(':') {
         format!("[{host}]")

@@ -47,7 +47,7 @@ pub(crate) mod rank {
 }
 
 thread_local! {
-    /// Rank and content type of each lock that this thread holds.
+    /// The rank of each lock that this thread holds, and the type name of its guard.
     static HELD: RefCell<Vec<(u8, &'static str)>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -57,7 +57,7 @@ fn assert_order<T>(rank: u8) {
             held.borrow()
                 .iter()
                 .copied()
-                .find(|(held, _)| *held >= rank)
+                .find(|(held_rank, _)| *held_rank >= rank)
         });
         if let Ok(Some((_, held))) = conflicting {
             panic!(

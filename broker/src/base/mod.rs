@@ -29,9 +29,9 @@ pub(crate) use names::check_length;
 pub(crate) use ordered_watch::OrderedWatch;
 pub(crate) use peer_permits::{Peer, PeerPermits};
 pub(crate) use peers::{
-    Call, HeartbeatAnswer, HeartbeatExtras, LogHistory, LogStream, MASTER_ID, MasterTable,
-    PeerError, Peers, RegistrationAnswer, RegistrationExtras, Target, TopicReader, TopicReaders,
-    account_of, client_of,
+    Call, HeartbeatAnswer, HeartbeatExtras, LogHistory, LogStream, MasterTable, PeerError, Peers,
+    RegistrationAnswer, RegistrationExtras, Target, TopicReader, TopicReaders, account_of,
+    client_of,
 };
 pub(crate) use refusal::PARTLY_DONE;
 pub use refusal::Refusal;

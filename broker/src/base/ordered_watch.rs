@@ -71,12 +71,12 @@ mod tests {
                 number
             })
         };
-        let impatient = wait(-1);
+        let cancelled_wait = wait(-1);
         for number in 0..20 {
             wait(number);
         }
         yield_now().await;
-        impatient.abort();
+        cancelled_wait.abort();
         assert!(waits.join_next().await.unwrap().is_err());
         for value in [1, 2] {
             yield_now().await;

@@ -32,9 +32,6 @@ pub(crate) enum PeerError {
     Refused { code: i32, remark: String },
 }
 
-/// The id of a master in the routes.
-pub(crate) const MASTER_ID: i64 = 0;
-
 /// An RPC in flight. The future is `'static`, so it can be spawned.
 pub(crate) type Call<T> = BoxFuture<'static, Result<T, PeerError>>;
 
@@ -77,6 +74,7 @@ pub(crate) enum MasterTable {
     Groups,
     Offsets,
     DelayOffsets,
+    /// The master's configuration keys.
     Settings,
     /// The users, including their passwords.
     Users,

@@ -175,9 +175,9 @@ impl Catalog {
             .iter()
             .map(|key| (key, self.add_to_batch(key, &mut batch)))
             .collect();
-        // A single changed topic is registered alone. Anything else needs a full registration. So does a topic that the
-        // catalog no longer assigns to this set, because it must leave the routes.
-        let mut deleted = Vec::new();
+        // A single changed topic is registered alone. Any other change of topics needs a full registration. So does a
+        // topic that the catalog no longer assigns to this set, because that topic must leave the routes.
+        let mut deleted_topics = Vec::new();
         for change in &batch.changes {
             match change {
                 Change::Topic(_, topic)
@@ -188,7 +188,7 @@ impl Catalog {
                 }
                 Change::Topic(..) | Change::TopicsVersion(_) => *route_changes = RouteChanges::All,
                 Change::TopicDeleted(_, topic) => {
-                    deleted.push(topic.clone());
+                    deleted_topics.push(topic.clone());
                     *route_changes = RouteChanges::All;
                 }
                 _ => {}
@@ -197,7 +197,7 @@ impl Catalog {
         // Even if the write fails, reload the broker keys and clean up after the topics that are gone from the table.
         let written = writer.write(batch.changes);
         self.keys.refresh();
-        for topic in deleted
+        for topic in deleted_topics
             .iter()
             .filter(|topic| !self.metadata.topics.contains(topic))
         {
@@ -226,8 +226,8 @@ impl Catalog {
     ///
     /// - An ordinary setting is stored in the copy first, even if applying it fails. A catalog that is rebuilt from the
     ///   copy then includes pending settings.
-    /// - A tombstone or a removal updates the copy only after its effects, because the copy is the only record that it
-    ///   has been applied.
+    /// - A tombstone or a removal updates the copy only after its effects, because only the copy records that these
+    ///   effects have been applied.
     /// - A broker key is also stored only after it was applied, because slaves use it as soon as it is in the copy.
     fn add_to_batch(&self, key: &str, batch: &mut Batch<'_>) -> Result<(), Refusal> {
         let Some((kind, name)) = Kind::split(key) else {
@@ -253,7 +253,7 @@ impl Catalog {
     }
 
     /// Called before an entry changes a table. Warns if the local copy already has the entry: the table should then
-    /// match it, so its file must have been edited by hand.
+    /// match the entry, so the table's file must have been edited by hand.
     ///
     /// Only the first sync after a start or a change of role warns. `view.verdict` is `None` until that sync ends.
     pub(super) fn warn_if_edited(&self, kind: Kind, name: &str, batch: &Batch<'_>) {

@@ -44,8 +44,8 @@ impl Catalog {
         .await
     }
 
-    /// Returns the configuration that would result from `entry`. Fails if that conflicts with other keys or with this
-    /// broker's topics.
+    /// Returns the configuration that would result from `entry`. Fails if the new value conflicts with other keys or
+    /// with this broker's topics.
     pub(super) fn validated_config_with(
         &self,
         key: &str,

@@ -41,6 +41,7 @@ impl Catalog {
         &self,
         mut edit: impl FnMut(&Content, &mut Edits) -> Result<T, Refusal> + Send,
     ) -> Result<T, Refusal> {
+        // Find out whether the cluster has a catalog.
         self.probe().await;
         if !self.is_enabled() {
             return Err(no_catalog());
@@ -110,9 +111,8 @@ impl Catalog {
             let proposals = content.proposals(edits);
             drop(content);
             if !proposals.is_empty() {
-                // Some `edit` functions have already changed the broker's tables, but the proposal may still fail. Mark
-                // the edited keys as unapplied, so that the tables are later set to whatever the catalog holds for
-                // them.
+                // `edit` may already have changed the broker's tables, but the proposal can still fail. Mark the edited
+                // keys as unapplied, so that the tables later get whatever the catalog holds for those keys.
                 sync.unapplied.extend(keys.iter().cloned());
                 match self.propose(&proposals).await {
                     Err(refusal)

@@ -117,7 +117,8 @@ impl Catalog {
             .await?;
         if self.lacks_module(version) {
             let (filters, module) = (self.filters.clone(), module.clone());
-            // A call to the filter servers blocks, so it needs its own thread: the runtime may have only one.
+            // Let the filter servers validate the module. The call blocks, so it needs its own thread: the runtime may
+            // have only one.
             in_thread(move || filters.runner.load_everywhere(None, &module).map(drop)).await??;
         }
         let plan = |version: &FilterVersion| Ok(self.plan_local_deployment(version));
@@ -169,7 +170,7 @@ impl Catalog {
         mut attachment: FilterAttachment,
         requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
-        // This only reads the latest catalog: the closure makes no edits.
+        // Fetch the filter's module if this broker lacks it. The closure only reads the latest catalog.
         let (mut versions, _) = self
             .change_journalled(|catalog, _| Ok(versions_in(catalog)))
             .await?;
@@ -189,11 +190,11 @@ impl Catalog {
             if attachment.expression().is_none() {
                 // Rewrite the version's entry unchanged, so that this edit conflicts with a concurrent deletion of that
                 // version.
-                let filter = FilterEntry::name(&version.name, version.version);
+                let entry_name = FilterEntry::name(&version.name, version.version);
                 edits.set(
-                    &filter,
+                    &entry_name,
                     &catalog
-                        .get(&filter)?
+                        .get(&entry_name)?
                         .unwrap_or_else(|| FilterEntry::of(&version)),
                 );
             }

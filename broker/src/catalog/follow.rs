@@ -4,6 +4,9 @@
 //! A broker normally begins in the phase `Waiting`, and holds back requests. When `follow` has caught up, the phase
 //! becomes `Current`. The broker serves earlier, in the phase `Stale`, if the wait limit passes (`enforce_wait_limit`),
 //! or if it is a new master whose copy is up to date (`serve_early_if_up_to_date`).
+//!
+//! This starts over in each *term*. A term begins at startup, on a change of role, and when the broker learns of a
+//! catalog.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,6 +46,7 @@ impl Catalog {
                 .has_catalog(Target::new(server, PROBE_TIMEOUT), &self.identity.cluster)
         };
         let servers = name_servers_of(&self.config.get());
+        // `max` is true if any name server knows of a catalog, and `None` if none has answered.
         if let Some(has_catalog) = join_all(servers.iter().map(ask))
             .await
             .into_iter()
@@ -53,7 +57,7 @@ impl Catalog {
         }
     }
 
-    /// Follows the catalog until the broker stops. The loops start again in each term.
+    /// Follows the catalog until the broker stops.
     pub(crate) async fn keep_following(self: Arc<Self>) {
         loop {
             let term = self.log.catch_up.state().term;
@@ -178,7 +182,7 @@ impl Catalog {
     /// about this set that the catalog lacks.
     async fn follow_leader(self: &Arc<Self>) -> Result<(), Refusal> {
         let mut sync = self.lock_sync().await;
-        // The journal is not writable while this master is still recovering its log from a slave.
+        // Fail if the journal is not writable, as while this master is still recovering its log from a slave.
         drop(self.log.journal.writer()?);
         self.leave_if_restored().await?;
         if !self.is_enabled() {
@@ -188,14 +192,12 @@ impl Catalog {
         if let Err(refusal) = self.serve_early_if_up_to_date(sync.term).await {
             return self.handle_read_result(&mut sync, Err(refusal));
         }
-        let read = self.next_read(
-            &sync,
-            if sync.can_read_incrementally {
-                POLL_MS
-            } else {
-                0
-            },
-        );
+        let wait_ms = if sync.can_read_incrementally {
+            POLL_MS
+        } else {
+            0
+        };
+        let read = self.next_read(&sync, wait_ms);
         // Unlock during the long poll. If another task has applied an update meanwhile, discard this answer, which may
         // be older.
         let updates_before = sync.update_count;
@@ -295,11 +297,11 @@ impl Catalog {
         }
         let master = self.ask_master().await?;
         self.remove_restore_marker()?;
-        let is_outside = master.standing == CatalogMembership::Outside && !master.serves;
-        if is_outside {
+        let has_yet_to_join = master.standing == CatalogMembership::Outside && !master.serves;
+        if has_yet_to_join {
             self.log.catch_up.advance(term, |_| Phase::AdminsOnly);
         }
-        self.view.lock().verdict = is_outside.then(|| MembershipVerdict {
+        self.view.lock().verdict = has_yet_to_join.then(|| MembershipVerdict {
             membership: CatalogMembership::Outside,
             reason: master.trouble.clone(),
         });
@@ -325,8 +327,8 @@ impl Catalog {
     }
 
     async fn ask_master(&self) -> Result<MembershipReport, Refusal> {
-        let addresses = self.replication.master.places();
-        let address = addresses
+        let master_addresses = self.replication.master.places();
+        let address = master_addresses
             .ok_or_else(|| Refusal::error("its set has no master"))?
             .clients;
         let call = self

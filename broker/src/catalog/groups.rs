@@ -87,7 +87,8 @@ impl Catalog {
 
     /// Adds this broker's groups to `settings`, except for built-in groups with default settings.
     pub(super) fn export_groups(&self, settings: &mut Edits) {
-        for (name, group) in self.metadata.groups.entries().1 {
+        let (_version, groups) = self.metadata.groups.entries();
+        for (name, group) in groups {
             let entry = self.entry_of_group(&group);
             let is_built_in =
                 name::BUILT_IN_GROUPS.contains(&name.as_str()) || name::is_system_group(&name);

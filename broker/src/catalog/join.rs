@@ -39,8 +39,8 @@ impl Catalog {
         drop(self.log.journal.writer()?);
         self.probe().await;
         let mut sync = self.lock_sync().await;
-        // If there is no catalog yet, `mqadmin` is about to create one that lists this set. Without the flag,
-        // `detect_replaced_store` would take an empty store for a replaced one.
+        // If there is no catalog yet, `mqadmin` is about to create one that lists this set. Without
+        // `is_joining`, `detect_replaced_store` would mistake an empty store for a replaced one.
         sync.is_joining |= !self.is_enabled();
         // If there is no catalog, only check that this broker could read one.
         if self.is_enabled() {
@@ -75,7 +75,8 @@ impl Catalog {
         self.log.refuse_on_slave()?;
         self.log.check_changes_allowed()?;
         // Record that the cluster has a catalog. From here on, all changes of settings go through it.
-        self.log.catch_up.on_name_server_answer(true);
+        let has_catalog = true;
+        self.log.catch_up.on_name_server_answer(has_catalog);
         let mut sync = self.lock_sync().await;
         self.catch_up(&mut sync).await?;
         let content = self.content();
@@ -102,7 +103,8 @@ impl Catalog {
         }
         may_block(|| {
             self.initialize_copy(&content, join.version.revision)?;
-            self.apply_catalog(&mut sync, &content, true)
+            let applies_all = true;
+            self.apply_catalog(&mut sync, &content, applies_all)
         })?;
         drop(content);
         self.propose_missing_entries(&mut sync).await?;
@@ -220,20 +222,20 @@ impl Catalog {
         {
             return Ok(());
         }
-        let topics = std::mem::take(&mut sync.unplaced);
+        let unplaced_topics = std::mem::take(&mut sync.unplaced);
         let wiped = sync.wiped;
         let mut edit = |content: &Content, edits: &mut Edits| {
             let mut entry = content.get::<SetEntry>(set)?.unwrap_or_default();
             entry.wiped = wiped.unwrap_or(entry.wiped);
             edits.set(set, &entry);
-            topics
+            unplaced_topics
                 .iter()
                 .try_for_each(|topic| self.add_unlisted_placement(topic, content, edits))
         };
         let outcome = self.change_locked(sync, &mut edit).await;
         match outcome {
             Ok(()) => sync.wiped = None,
-            Err(_) => sync.unplaced.extend(topics),
+            Err(_) => sync.unplaced.extend(unplaced_topics),
         }
         outcome
     }

@@ -214,11 +214,12 @@ impl KeyOverlay {
             };
             answer.origins.insert(key.name.to_owned(), origin);
         });
-        self.config.with_overlay(&[]).show(&mut |key, value| {
-            let own = value.filter(|_| self.config.is_overlaid(key.name));
+        let local_config = self.config.with_overlay(&[]);
+        local_config.show(&mut |key, value| {
+            let hidden_value = value.filter(|_| self.config.is_overlaid(key.name));
             answer
                 .own_values
-                .extend(own.map(|value| (key.name.to_owned(), value)));
+                .extend(hidden_value.map(|value| (key.name.to_owned(), value)));
         });
         answer
     }

@@ -18,7 +18,7 @@ pub(super) const JOURNALLED: [Kind; 12] = [
     Kind::Fence,
     Kind::Set,
     Kind::BrokerKey,
-    Kind::Mark,
+    Kind::Mark, // A tombstone.
     Kind::DroppedMarks,
     Kind::UserDeletions,
     Kind::Signers,

@@ -87,11 +87,13 @@ impl Catalog {
         }
         // Revision 0 means that there is no catalog.
         if content.version.revision > 0 && self.may_join_automatically() {
-            self.initialize_copy(&content, content.version.revision)?;
+            let skip_tombstones_to = content.version.revision;
+            self.initialize_copy(&content, skip_tombstones_to)?;
         }
         let verdict = self.evaluate_membership(&content, is_incremental);
         if verdict.membership == CatalogMembership::Member {
-            return self.apply_catalog(sync, &content, !is_incremental);
+            let applies_all = !is_incremental;
+            return self.apply_catalog(sync, &content, applies_all);
         }
         // Apply the catalog's users even before the set joins, so that deleted administrators lose their access here
         // too. Do so only if that overwrites no local change of users.
@@ -155,6 +157,7 @@ impl Catalog {
         };
         // The catalog keeps a limited number of tombstones, and `DroppedMarks` holds the revision of the newest one
         // that was dropped. A set whose copy is older can no longer learn of that deletion.
+        // There is only one `DroppedMarks` entry, and its name is empty.
         let dropped_tombstones = content.get::<DroppedMarks>("").ok().flatten();
         if leader_version.revision == 0 {
             MembershipVerdict::lost("lost the cluster's catalog")
@@ -185,8 +188,8 @@ impl Catalog {
             .values()
             .filter(|entry| entry.revision <= local_version.revision);
         old_entries.any(|entry| match Kind::split(&entry.key) {
-            // The copy stores a tombstone only once it is applied, so a missing one is no sign of divergence. Nor is a
-            // missing fence: a master of an earlier release does not store fences.
+            // The copy stores a tombstone (`Mark`) only once it is applied, so a missing one is no sign of divergence.
+            // Nor is a missing fence: a master of an earlier release does not store fences.
             Some((Kind::Mark | Kind::Fence, _)) | None => false,
             // Broker keys are also stored only once applied, and a master of an earlier release stores none. So a
             // missing or older entry in the copy is normal. Only a different entry that is at least as new proves
@@ -204,11 +207,8 @@ impl Catalog {
     pub(super) fn publish_verdict(&self, sync: &SyncState, verdict: MembershipVerdict) {
         let catch_up = &self.log.catch_up;
         let previous = self.view.lock().verdict.replace(verdict.clone());
-        if let Some(reason) = verdict
-            .reason
-            .as_ref()
-            .filter(|_| previous.as_ref() != Some(&verdict))
-        {
+        let has_changed = previous.as_ref() != Some(&verdict);
+        if has_changed && let Some(reason) = &verdict.reason {
             tracing::warn!("{reason}");
         }
         // Retract the earlier warning that told the operator to run `cluster join`. The set may have joined without the

@@ -93,12 +93,13 @@ pub(crate) struct SyncState {
     /// The keys whose entries are to be applied.
     unapplied: BTreeSet<String>,
     /// Topics that exist at this set although their catalog entries do not list the set. The master will propose adding
-    /// it.
+    /// the set to those entries.
     unplaced: BTreeSet<String>,
     /// Whether `mqadmin` has fetched this broker's settings to create a catalog, which will list this set. An empty
     /// store is then not taken as a sign that the set has lost an earlier store.
     is_joining: bool,
-    /// A new value for the `wiped` flag in this set's catalog entry, until it is proposed.
+    /// A new value, not proposed yet, for the `wiped` flag in this set's catalog entry. The flag says that the set's
+    /// store was replaced by an empty one.
     wiped: Option<bool>,
 }
 

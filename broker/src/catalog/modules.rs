@@ -92,9 +92,11 @@ impl Catalog {
         }
         let attached = self.filters.deployed.all_attached();
         versions.sort_by_cached_key(|version| {
-            !attached
+            let is_attached = attached
                 .iter()
-                .any(|attached| attached.attachment.hash == version.hash)
+                .any(|filter| filter.attachment.hash == version.hash);
+            // `false` sorts first.
+            !is_attached
         });
         let brokers = self.other_brokers().await;
         let mut outcome = Ok(());

@@ -139,8 +139,12 @@ impl Catalog {
             Phase::AdminsOnly => RefusalKind::StaleRoute,
             _ => RefusalKind::NotMaster,
         };
-        let behind = || Refusal::unavailable(kind, self.why_not_following().unwrap_or_default());
-        self.log.refuse_while_fenced().err().unwrap_or_else(behind)
+        let not_following =
+            || Refusal::unavailable(kind, self.why_not_following().unwrap_or_default());
+        self.log
+            .refuse_while_fenced()
+            .err()
+            .unwrap_or_else(not_following)
     }
 
     /// Why this broker does not follow the catalog, or what it could not apply.
@@ -195,8 +199,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_pause_is_a_warning_until_it_has_lasted_too_long() {
         assert_eq!(pause_problem(&BTreeMap::new()), None);
-        let paused =
-            BTreeMap::from_iter((0..52).map(|number| (format!("T{number}"), Instant::now())));
+        let topic_count = MAX_NAMED_TOPICS + 2;
+        let paused = BTreeMap::from_iter(
+            (0..topic_count).map(|number| (format!("T{number}"), Instant::now())),
+        );
         let problem = pause_problem(&paused).unwrap();
         assert_eq!(problem.impact, Impact::Warning);
         assert!(problem.reason.contains("and 2 more"), "{problem:?}");

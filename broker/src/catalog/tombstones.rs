@@ -1,5 +1,5 @@
 //! Cluster-wide deletion of topics. Each set applies a tombstone once. The mere absence of a topic's catalog entry
-//! never deletes the topic.
+//! never deletes the topic. The catalog's types call a tombstone a `Mark`.
 //!
 //! A broker may learn of a deletion late. If the topic has messages that are newer than the tombstone, the broker keeps
 //! the topic and *closes* it instead: it removes the read and write permissions.
@@ -26,7 +26,7 @@ use super::{Catalog, Requester, SyncState};
 /// Messages stored within this time after a tombstone are deleted too, to allow for clock skew and propagation delay.
 const GRACE_MS: i64 = 10_000;
 /// Limits the search for a deleted topic's waiting messages. If an internal queue has received more messages than this
-/// since the tombstone, the topic is assumed to have one of them, and is closed.
+/// since the tombstone, the topic is assumed to have a message among them, and is closed.
 const MAX_SEARCHED: i64 = 10_000;
 
 impl Catalog {
@@ -44,6 +44,7 @@ impl Catalog {
                 .clock
                 .now_ms()
                 .max(previous.as_ref().map_or(0, |tombstone| tombstone.at_ms + 1));
+            // An urgent change may use the space that the catalog keeps in reserve.
             edits.is_urgent = true;
             edits.set(
                 topic,
@@ -120,12 +121,11 @@ impl Catalog {
     }
 
     fn check_no_messages_after(&self, topic: &str, cutoff_ms: i64) -> Result<(), Refusal> {
-        if self
+        let latest_possible_store_ms = self
             .clock
             .now_ms()
-            .max(self.store.log().last_store_timestamp())
-            <= cutoff_ms
-        {
+            .max(self.store.log().last_store_timestamp());
+        if latest_possible_store_ms <= cutoff_ms {
             return Ok(());
         }
         let set = &self.identity.name;
@@ -208,7 +208,7 @@ fn drop_oldest_tombstones(content: &Content, edits: &mut Edits) {
     tombstones.sort_by_key(|tombstone| tombstone.revision);
     for tombstone in &tombstones[..excess] {
         edits.remove(Kind::Mark, tombstone.name());
-        // Each iteration overwrites the single `DroppedMarks` entry, so the newest revision remains.
+        // `DroppedMarks` is one entry with an empty name. Each iteration overwrites it, so the newest revision remains.
         edits.set(
             "",
             &DroppedMarks {

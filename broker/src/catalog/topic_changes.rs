@@ -103,7 +103,7 @@ impl Catalog {
         ))
     }
 
-    /// Returns the topics that have a route but no catalog entry, as a topic that was auto-created at another set may.
+    /// Returns the topics that have a route but no catalog entry. A topic that another set has auto-created can be one.
     ///
     /// Shortening an existing topic's retention needs the right to delete, and such a topic would escape that check by
     /// looking new. So routes are queried only if the request changes the retention and the requester lacks that right.
@@ -234,6 +234,7 @@ impl Catalog {
             }
         }
         match (sets, remark) {
+            // A request that names its sets fails if all of them were skipped.
             (Some(sets), Some(remark)) if !sets.iter().any(|set| entry.sets.contains_key(set)) => {
                 Err(Refusal::error(remark))
             }
@@ -265,8 +266,10 @@ impl Catalog {
             is_leaving && placement.read == requested.read_queue_nums
         };
         let local = entry.sets.get(&self.identity.name);
+        let changes_local_placement =
+            local.is_some_and(|local| local.perm != requested.perm || local.write > 0);
         if requested.write_queue_nums == 0
-            && local.is_some_and(|local| local.perm != requested.perm || local.write > 0)
+            && changes_local_placement
             && entry.sets.iter().any(may_be_copied_from)
         {
             let (name, perm) = (&requested.topic_name, requested.perm);
@@ -310,6 +313,7 @@ impl Catalog {
         let set = &self.identity.name;
         let edit = |content: &Content, edits: &mut Edits| {
             requester.recheck_access()?;
+            // A deletion must succeed even if the catalog is nearly full.
             edits.is_urgent = true;
             if let Some(mut entry) = content.get::<TopicEntry>(name)? {
                 // `left` lists the sets that have lost their placement but keep the messages. This set deletes the
@@ -339,8 +343,8 @@ impl Catalog {
             .delete_topic(name, || self.dismiss_consumers(name))
     }
 
-    /// Ends the long polls of a deleted topic. Also discards what `new_sets` knows about its readers at other sets,
-    /// because a new topic of the same name may have other readers.
+    /// Ends the long polls of a deleted topic. Also invalidates what this broker knows about the topic's readers at
+    /// other sets, because a new topic of the same name may have other readers.
     pub(super) fn dismiss_consumers(&self, deleted_topic: &str) {
         let new_sets = &self.positions.new_sets;
         new_sets
@@ -384,13 +388,8 @@ impl Catalog {
                 RESERVE_TIME.number_in(&extras_of(&self.local_copy().get(&name)?).attributes);
             (catalog_hours < Some(hours)).then_some((name, hours))
         };
-        self.metadata
-            .topics
-            .entries()
-            .1
-            .into_iter()
-            .filter_map(longer)
-            .collect()
+        let (_, topics) = self.metadata.topics.entries();
+        topics.into_iter().filter_map(longer).collect()
     }
 }
 

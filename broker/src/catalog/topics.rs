@@ -32,7 +32,7 @@ impl Catalog {
         let Some(entry) = entry else {
             return Ok(());
         };
-        // A pending deletion of this topic must be applied first.
+        // A pending tombstone (`Kind::Mark`) of this topic must be applied first.
         if let Some(why) = self.why_pending(&Kind::Mark.key(name)) {
             return Err(Refusal::error(why));
         }
@@ -117,11 +117,11 @@ impl Catalog {
     pub(crate) fn lacks_archive_for(&self, topic: &str) -> bool {
         self.max_retention_hours().is_some_and(|longest| {
             let entry = self.view.lock().content.get::<TopicEntry>(topic);
-            entry
+            let retention_hours = entry
                 .ok()
                 .flatten()
-                .and_then(|entry| entry.reserved_hours())
-                > Some(longest)
+                .and_then(|entry| entry.reserved_hours());
+            retention_hours > Some(longest)
         })
     }
 
@@ -213,7 +213,8 @@ impl Catalog {
 
     pub(super) fn export_topics(&self, settings: &mut Edits) {
         let system = system_topics(&self.config.get());
-        for (name, topic) in self.metadata.topics.entries().1 {
+        let (_version, topics) = self.metadata.topics.entries();
+        for (name, topic) in topics {
             let entry = self.entry_of_topic(&topic);
             let is_system = self.metadata.check_name(&name).is_err()
                 || system.iter().any(|system| system.topic_name == name);

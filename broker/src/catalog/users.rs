@@ -102,7 +102,8 @@ impl Catalog {
             .await?;
         // The catalog has the change, but this broker may have failed to apply it. Check even if `edit` changed
         // nothing, so that a repeated request does not report success.
-        self.why_pending(&Kind::User.key(""))
+        let all_users_key = Kind::User.key("");
+        self.why_pending(&all_users_key)
             .map_or(Ok(outcome), |why| Err(self.not_applied_error(&why)))
     }
 
@@ -127,9 +128,9 @@ impl Catalog {
     }
 
     fn changed_signers(&self, catalog: &Content) -> Option<Signers> {
-        let known: Signers = catalog.get(&self.identity.name).ok()?.unwrap_or_default();
+        let listed: Signers = catalog.get(&self.identity.name).ok()?.unwrap_or_default();
         let accounts = BTreeSet::from_iter(self.replication.member_accounts());
-        (accounts != known.accounts).then_some(Signers { accounts, ..known })
+        (accounts != listed.accounts).then_some(Signers { accounts, ..listed })
     }
 
     /// Keeps proposing what only this master knows: passwords edited in `users.json`, its set's signers, and its users
@@ -140,6 +141,7 @@ impl Catalog {
         };
         let mut catalog_applied = self.watch_rounds();
         loop {
+            // `None` unless this broker is the master of a set that has joined the catalog.
             let has_local_changes = self.latest().map(|catalog| {
                 may_block(|| {
                     !local_users.match_catalog() || self.changed_signers(&catalog).is_some()
@@ -195,8 +197,8 @@ impl Catalog {
         // would not reveal.
         let answer = answer.inspect_err(|_| *catalog = Content::default());
         catalog.update(answer.map_err(|refusal| refusal.remark)?);
-        let revision = local_users.active().revision_in(&catalog.version.id);
-        if revision.is_some() && revision < CatalogUsers::last_change(catalog) {
+        let local_revision = local_users.active().revision_in(&catalog.version.id);
+        if local_revision.is_some() && local_revision < CatalogUsers::last_change(catalog) {
             may_block(|| local_users.apply_catalog(catalog))?;
         }
         Ok(())
@@ -228,12 +230,16 @@ fn edit_users<T>(
 ) -> Result<T, Refusal> {
     let before = CatalogUsers::of(catalog).users;
     let active_users = local_users.active();
-    let is_first = CatalogUsers::last_change(catalog).is_none();
-    let mut after = Users::clone(if is_first { &active_users } else { &before });
+    let are_first_users = CatalogUsers::last_change(catalog).is_none();
+    let mut after = Users::clone(if are_first_users {
+        &active_users
+    } else {
+        &before
+    });
     after.take_edited_passwords(&active_users, catalog);
     let outcome = edit(&mut after)?;
     after.add_edits(&before, catalog, edits)?;
     // Treat any concurrent change of the catalog as a conflict, so that only one set provides the first users.
-    edits.needs_same_revision = is_first;
+    edits.needs_same_revision = are_first_users;
     Ok(outcome)
 }

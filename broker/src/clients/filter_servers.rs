@@ -62,10 +62,11 @@ impl FilterServerRegistry {
     /// picks the same runner as long as none fails.
     pub(crate) fn pick_runner(&self, affinity: usize) -> Option<Connection> {
         let entries = self.entries.lock();
-        let (before, from) = entries.split_at(affinity.checked_rem(entries.len())?);
-        let runners = from
+        let start = affinity.checked_rem(entries.len())?;
+        let (before_start, from_start) = entries.split_at(start);
+        let runners = from_start
             .iter()
-            .chain(before)
+            .chain(before_start)
             .filter(|entry| entry.runs_deployed);
         // `None` sorts first, so this takes the first runner without a recent failure, or else the one whose failure is
         // oldest.
@@ -108,7 +109,7 @@ impl FilterServerRegistry {
         }
     }
 
-    /// The servers that have yet to compile one of these modules.
+    /// The runners that have yet to compile one of these modules.
     pub(crate) fn runners_lacking(&self, hashes: &[String]) -> Vec<Connection> {
         let entries = self.entries.lock();
         let lacking = entries.iter().filter(|entry| {

@@ -69,12 +69,9 @@ impl PendingRequests {
             let in_use = selectors.len();
             selectors.reserve(in_use);
         }
-        selectors.extend(
-            admission
-                .0
-                .as_ref()
-                .map(|charge| (address, Arc::downgrade(charge))),
-        );
+        if let Admission(Some(charge)) = &admission {
+            selectors.insert(address, Arc::downgrade(charge));
+        }
         Ok(admission)
     }
 }

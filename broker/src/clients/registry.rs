@@ -207,8 +207,9 @@ impl ClientRegistry {
         // A known subscription is replaced only by one with a higher `sub_version`.
         for consumer in &data.consumer_data_set {
             let group = tables.consumers.get(&consumer.group_name);
-            let listed = group.and_then(|group| group.topic_list_charges.get(&connection));
-            added += topic_list_bytes(consumer).saturating_sub(listed.map_or(0, Charge::bytes));
+            let list_charge = group.and_then(|group| group.topic_list_charges.get(&connection));
+            added +=
+                topic_list_bytes(consumer).saturating_sub(list_charge.map_or(0, Charge::bytes));
             for requested in &consumer.subscription_data_set {
                 added += match group.and_then(|group| group.subscriptions.get(&requested.topic)) {
                     Some(known) if known.data.sub_version >= requested.sub_version => 0,
@@ -307,8 +308,8 @@ impl ClientRegistry {
         if let Some(previous_id) = previous_id.filter(|_| is_new_id) {
             tables.forget_producer_client(&previous_id, connection_id);
         }
-        // Replies for a free client id go to this connection. A connection that has just joined with a taken id takes
-        // it over, unless an open connection of another account holds it.
+        // Replies for an unclaimed client id go to this connection. A connection that has just joined with a claimed id
+        // takes the id over, unless an open connection of another account holds it.
         if is_id_unclaimed || is_new_id && !is_held_by_other_account {
             tables.producer_clients.insert(client, member);
         }
@@ -484,8 +485,8 @@ impl ClientRegistry {
     /// Records where to deliver the replies to a client's request-reply messages. A connection has at most one client
     /// id.
     ///
-    /// A new connection may take a client id over from an open one, which may be dead without the broker knowing it.
-    /// The new connection must have the same account, and must have sent a heartbeat with that id.
+    /// A new connection may take a client id over from an open one, because the open one may be dead without the broker
+    /// knowing it. The new connection must have the same account, and must have sent a heartbeat with that id.
     ///
     /// The heartbeat is required because a consumer that forwards a request sends the requester's id too, and would
     /// otherwise divert the replies to itself.
@@ -495,17 +496,17 @@ impl ClientRegistry {
         connection: &Connection,
         account: Option<&str>,
     ) {
-        let holder_stays = |tables: &Tables| {
-            let by_heartbeat = tables.producer_clients.get(client_id);
+        let keeps_current_requester = |tables: &Tables| {
+            let producer_with_id = tables.producer_clients.get(client_id);
             let has_sent_heartbeat =
-                by_heartbeat.is_some_and(|member| member.connection.id() == connection.id());
+                producer_with_id.is_some_and(|member| member.connection.id() == connection.id());
             tables.requesters.get(client_id).is_some_and(|known| {
                 let takes_over = has_sent_heartbeat && known.account.as_deref() == account;
                 known.connection.id() == connection.id()
                     || !known.connection.is_closed() && !takes_over
             })
         };
-        if holder_stays(&self.tables.read()) {
+        if keeps_current_requester(&self.tables.read()) {
             return;
         }
         let mut tables = self.tables.write();
@@ -628,11 +629,11 @@ impl ConsumerGroup {
         let disputed = self.disputed_topics();
         let members = self.members.values().filter_map(|member| {
             let differs = |topic: &&&str| {
-                let of_group = self
+                let group_topic = self
                     .subscriptions
                     .get(**topic)
                     .map(|known| MemberTopic::of(&known.data));
-                member.topic(topic) != of_group.as_ref()
+                member.topic(topic) != group_topic.as_ref()
             };
             let topics = disputed.iter().filter(differs).take(MAX_DIFFERING_TOPICS);
             let topics = Vec::from_iter(topics.map(|&topic| topic.to_owned()));
@@ -665,8 +666,8 @@ impl Tables {
     /// that name.
     fn release_membership(&mut self, group: &str, connection: u64) {
         let consumers = self.consumers.get(group).map(|group| &group.members);
-        let mut both = consumers.into_iter().chain(self.producers.get(group));
-        if !both.any(|members| members.contains_key(&connection))
+        let mut member_maps = consumers.into_iter().chain(self.producers.get(group));
+        if !member_maps.any(|members| members.contains_key(&connection))
             && let Some(groups) = self.groups_of.get_mut(&connection)
         {
             groups.remove(group);

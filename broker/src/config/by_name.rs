@@ -48,10 +48,10 @@ pub(crate) fn cluster_key(name: &str) -> Result<&'static str, String> {
 
 impl BrokerConfig {
     pub(crate) fn is_black_listed(&self, key: &str) -> bool {
-        let mut listed = BLACK_LIST
+        let mut black_list = BLACK_LIST
             .into_iter()
             .chain(self.broker.config_black_list.split(';'));
-        listed.any(|listed| listed.trim() == key)
+        black_list.any(|listed| listed.trim() == key)
     }
 
     /// Checks that this broker would accept `key=value` from the catalog.
@@ -84,7 +84,7 @@ impl BrokerConfig {
         Some(changed)
     }
 
-    /// Compares after parsing, so that different spellings of one value are equal.
+    /// Whether `key` is set to `value`. Compares after parsing, so that different spellings of one value are equal.
     pub(super) fn has_value(&self, key: &str, value: &str) -> bool {
         self.with_value(key, value)
             .is_some_and(|changed| changed.value_of(key) == self.value_of(key))

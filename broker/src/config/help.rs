@@ -15,8 +15,9 @@ pub(crate) fn list() -> String {
     let home = std::env::var("HOME").ok().filter(|home| home.len() > 1);
     let host_name = default_broker_name();
     let mut config = BrokerConfig::default();
-    config.derive(&|_| false);
-    let mut used =
+    let is_set_by_user = |_: &str| false;
+    config.derive(&is_set_by_user);
+    let mut effective =
         String::from("| key | default | at run time | what it does |\n|---|---|---|---|\n");
     let mut ignored =
         String::from("| key | what it does in RocketMQ | why it has no effect |\n|---|---|---|\n");
@@ -43,10 +44,14 @@ pub(crate) fn list() -> String {
         let _ = match key.ignored {
             Some(why) => writeln!(ignored, "| `{}` | {doc} | {why} |", key.name),
             None => {
-                let changes = if key.mutable { "yes" } else { "" };
-                writeln!(used, "| `{}` | {default} | {changes} | {doc} |", key.name)
+                let at_run_time = if key.mutable { "yes" } else { "" };
+                writeln!(
+                    effective,
+                    "| `{}` | {default} | {at_run_time} | {doc} |",
+                    key.name
+                )
             }
         };
     });
-    format!("{used}\nAccepted, without an effect here:\n\n{ignored}")
+    format!("{effective}\nAccepted, without an effect here:\n\n{ignored}")
 }

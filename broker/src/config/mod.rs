@@ -255,6 +255,7 @@ impl BrokerConfig {
         config.delete_consume_queue_files_interval_ms =
             non_negative(keys.delete_consume_queue_files_interval);
         config.delete_when = keys.delete_when.list();
+        // Each percentage falls back to its key's default.
         config.disk_max_used_space_ratio =
             u8::try_from(keys.disk_max_used_space_ratio).unwrap_or(75);
         config.disk_space_warning_level_ratio =

@@ -105,6 +105,7 @@ impl BrokerSources<'_> {
 
         let mut config = resolve(&self.user, assignments.iter(), warnings)?;
         for (RawSetting { key, value, origin }, reason) in rejected {
+            // Do not warn if the key has ended up with the rejected value anyway.
             if !config.get().has_value(&key, &value) {
                 config.add_warning(Warning::Literal {
                     origin,
@@ -137,7 +138,7 @@ impl BrokerSources<'_> {
         &self,
         warnings: &mut Vec<Warning>,
     ) -> Result<Vec<Assignment>, ConfigError> {
-        let of_program = |layer, (key, value): &(String, String)| {
+        let program_assignment = |layer, (key, value): &(String, String)| {
             Assignment::new(
                 layer,
                 RawSetting {
@@ -147,7 +148,7 @@ impl BrokerSources<'_> {
                 },
             )
         };
-        let of_user = Config::<BrokerConfig>::read_given(&self.user, warnings)?
+        let user_assignments = Config::<BrokerConfig>::read_given(&self.user, warnings)?
             .into_iter()
             .map(|given| {
                 let layer = match given.origin {
@@ -160,9 +161,12 @@ impl BrokerSources<'_> {
         let presets = self
             .presets
             .iter()
-            .map(|pair| of_program(Layer::Preset, pair));
-        let fixed = self.fixed.iter().map(|pair| of_program(Layer::Fixed, pair));
-        Ok(presets.chain(of_user).chain(fixed).collect())
+            .map(|pair| program_assignment(Layer::Preset, pair));
+        let fixed = self
+            .fixed
+            .iter()
+            .map(|pair| program_assignment(Layer::Fixed, pair));
+        Ok(presets.chain(user_assignments).chain(fixed).collect())
     }
 
     fn altered_keys(
@@ -270,7 +274,7 @@ fn conflicts_with_altered_keys(
                 "it has no effect, because `mqadmin broker alter` has changed the key: remove it from \
                  config/broker.properties in the store"
             }
-            (Layer::Altered | Layer::FormerlyAltered, above) if above != loser.layer => {
+            (Layer::Altered | Layer::FormerlyAltered, winning_layer) if winning_layer != loser.layer => {
                 "this change has no effect, because an option, a variable or the file of -c sets the key too: remove \
                  one of the two"
             }

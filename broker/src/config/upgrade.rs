@@ -2,7 +2,7 @@
 //! sources, which may therefore hold forgotten values. Such a value, for example a shorter retention time, could lose
 //! messages once it takes effect. So loading the configuration has these steps:
 //!
-//! 1. `open` reads the store's list of ignored values. A used store without that file comes from an earlier release
+//! 1. `open` reads the store's list of ignored values. A used store without that list comes from an earlier release
 //!    (`is_upgrade`).
 //! 2. On an upgrade, dangerous values from the formerly ignored sources are added to the list.
 //! 3. At this and every later start, the listed values are skipped.
@@ -23,6 +23,7 @@ const IGNORE_LIST_HEADER: &str = "# Values that an earlier release ignored, and 
 /// A store has this file once a broker has opened it, so its absence marks a new (or freshly restored) store.
 const LOCK_FILE: &str = "lock";
 
+/// Tells the operator why a listed value is ignored.
 pub(super) const REASON: &str = "it has no effect, because this store has run without it, and obeying it could cost \
     messages. If you want it, remove its line from config/ignored.properties in the store, or use --set";
 
@@ -47,7 +48,7 @@ const LAYOUT_KEYS: [&str; 14] = [
 /// Whether setting `key` to `value` would change the store's layout, or reduce retention or durability, compared with
 /// `old`.
 pub(super) fn endangers_messages(old: &BrokerConfig, key: &str, value: &str) -> bool {
-    // An invalid value is harmless, because startup fails with an error that names it.
+    // An unchanged value is harmless. So is an invalid one, because startup fails with an error that names it.
     let Some(new) = old
         .with_value(key, value)
         .filter(|_| !old.has_value(key, value))
@@ -94,9 +95,10 @@ impl IgnoredKeys {
             store_state,
             pairs: Vec::new(),
         };
+        let mut unused_warnings = Vec::new();
         for line in Config::<BrokerConfig>::read_given(
             &Sources::default().with_file(file),
-            &mut Vec::new(),
+            &mut unused_warnings,
         )? {
             ignored.add(&line.key, &line.value);
         }

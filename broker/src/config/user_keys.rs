@@ -111,7 +111,7 @@ impl UserKeys {
                     &["strategy.Stateless", "strategy.Stateful"],
                 ),
             ] {
-                let known: Vec<String> = prefixes
+                let accepted_classes: Vec<String> = prefixes
                     .iter()
                     .map(|prefix| {
                         format!(
@@ -120,11 +120,11 @@ impl UserKeys {
                     })
                     .collect();
                 if let Some(class) = class
-                    && !known.contains(class)
+                    && !accepted_classes.contains(class)
                 {
                     return Err(format!(
                         "{package}{class_suffix}={class}: mini-MQ runs no Java classes; leave the key out, or name {}",
-                        known.join(" or ")
+                        accepted_classes.join(" or ")
                     ));
                 }
             }
@@ -180,10 +180,10 @@ impl BrokerConfig {
             return Err("aclEnable=true with authenticationEnabled=true needs authorizationEnabled=true: otherwise no \
                         rights of users are checked".to_owned());
         }
-        let own = self.access_key.clone().zip(self.secret_key.clone());
-        if own
+        let access_key_account = self.access_key.clone().zip(self.secret_key.clone());
+        if access_key_account
             .zip(keys.inner_account()?)
-            .is_some_and(|(own, inner)| own != inner)
+            .is_some_and(|(account, inner_account)| account != inner_account)
         {
             return Err(format!(
                 "accessKey and {INNER_CLIENT} name different accounts for this broker's requests: remove one"

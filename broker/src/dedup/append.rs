@@ -140,12 +140,14 @@ impl Dedup {
                 let identity = Identity::from_message(message)?;
                 let hash = identity.hash(&self.hasher);
                 let previous_with_same_hash = last_with_hash.insert(hash, candidates.len());
-                let earlier = |index: &usize| candidates[*index].as_ref();
-                let original = std::iter::successors(previous_with_same_hash, |index| {
-                    earlier(index)?.previous_with_same_hash
-                })
-                .take(MAX_COMPARED)
-                .find(|index| earlier(index).is_some_and(|earlier| earlier.identity == identity));
+                let candidate_at = |index: &usize| candidates[*index].as_ref();
+                let earlier_with_same_hash =
+                    std::iter::successors(previous_with_same_hash, |index| {
+                        candidate_at(index)?.previous_with_same_hash
+                    });
+                let original = earlier_with_same_hash.take(MAX_COMPARED).find(|index| {
+                    candidate_at(index).is_some_and(|earlier| earlier.identity == identity)
+                });
                 Some(Candidate {
                     identity,
                     hash,
@@ -160,8 +162,8 @@ impl Dedup {
         candidates
     }
 
-    /// An append makes this check itself, but a duplicate is acknowledged without an append. `check_journal` also
-    /// passes on a full disk, which is right because a duplicate needs no space.
+    /// Needed because a duplicate is acknowledged without an append, which would otherwise make this check.
+    /// `check_journal` passes even on a full disk, which is right because a duplicate needs no space.
     pub(super) fn check_is_master(&self) -> Result<(), Refusal> {
         self.log.check_changes_allowed()?;
         let gate = self.store.log_store().gate();
@@ -183,6 +185,7 @@ impl Dedup {
     }
 }
 
+/// Splits a range of message indexes into one range for each send.
 fn send_ranges(
     messages: &[AppendMessage<'_>],
     range: Range<usize>,
@@ -214,10 +217,14 @@ impl Appending<'_, '_> {
         let mut new_messages = Vec::with_capacity(run.len());
         for send in send_ranges(self.messages, run.clone()) {
             let indexes = send.filter(|index| self.is_new(*index));
-            new_messages.extend(indexes.enumerate().map(|(number, index)| AppendMessage {
-                joins_previous: number > 0,
-                ..self.messages[index]
-            }));
+            new_messages.extend(
+                indexes
+                    .enumerate()
+                    .map(|(place_in_send, index)| AppendMessage {
+                        joins_previous: place_in_send > 0,
+                        ..self.messages[index]
+                    }),
+            );
         }
         let mut stored = Vec::with_capacity(new_messages.len());
         // The caller wakes the dispatch and flush threads later.
@@ -250,13 +257,13 @@ impl Appending<'_, '_> {
     /// The longest prefix of the remaining sends in which no send duplicates another. Duplicates within one batch
     /// succeed or fail together, so they do not end the run.
     fn next_run(&self) -> Range<usize> {
-        let rest = self.remaining();
-        let repeating = send_ranges(self.messages, rest.clone()).find(|send| {
+        let remaining = self.remaining();
+        let first_repeat = send_ranges(self.messages, remaining.clone()).find(|send| {
             send.clone()
                 .filter_map(|index| self.pending_original(index))
                 .any(|original| original < send.start)
         });
-        rest.start..repeating.map_or(rest.end, |send| send.start)
+        remaining.start..first_repeat.map_or(remaining.end, |send| send.start)
     }
 
     /// Succeeds only if no hash match is left to verify against the log.
@@ -316,8 +323,8 @@ impl Appending<'_, '_> {
                 Ok(first) => self
                     .skipped
                     .extend(first.map(|first| (index, Skip::Duplicate(first)))),
-                // It is not known yet whether the matching timer was recalled. Refuse all remaining sends to this
-                // topic, since each of their checks might fail just as slowly.
+                // The match is a timer, and it is not known yet whether that timer was recalled. Refuse all remaining
+                // sends to this topic, since each of their checks might fail just as slowly.
                 Err(refusal) => {
                     let topic = candidate.identity.topic;
                     return self.refuse(&refusal, |other| {
@@ -328,6 +335,8 @@ impl Appending<'_, '_> {
         }
     }
 
+    /// Pushes the run's outcomes, and adds its stored messages to their windows. `stored` has the store's outcomes,
+    /// which cover only the new messages.
     fn record_outcomes(
         &mut self,
         windows: &mut Windows,
@@ -384,8 +393,8 @@ impl Appending<'_, '_> {
         })
     }
 
-    /// Stops deduplicating a message's topic, and returns true, if its `dedup.window` was removed since the send was
-    /// validated.
+    /// If the `dedup.window` of a message's topic was removed since the send was validated, stops deduplicating that
+    /// topic and returns true.
     fn ignore_removed_window(&mut self, index: usize) -> bool {
         let Some(topic) = self.candidates[index]
             .as_ref()

@@ -37,7 +37,7 @@ const TRANSPORT_PROPERTIES: [&str; 8] = [
 /// The property in which the proxy stores the time of a gRPC client's send attempt.
 const SDK_BORN_TIMESTAMP: &str = "BORN_TIMESTAMP";
 
-/// Whether a message that a consumer has received and sends again can be deduplicated.
+/// Whether the broker can deduplicate a message that a consumer has received, and now sends again itself.
 ///
 /// A consumer may resend the same message twice on purpose, to postpone it twice. Only a `DEDUP_ID`, or the
 /// `CONSUME_START_TIME` of each delivery, distinguishes such a second resend from a retried request.
@@ -87,9 +87,9 @@ struct Content<'m> {
 impl Content<'_> {
     /// The application's properties, sorted by name, since clients encode them in arbitrary order.
     fn compared_properties(&self) -> BTreeMap<&[u8], &[u8]> {
-        let texts = self.properties.into_iter().map(Properties::from_bytes);
-        let mut properties: BTreeMap<_, _> = texts
-            .flat_map(|text| text.iter_bytes())
+        let own_and_shared = self.properties.into_iter().map(Properties::from_bytes);
+        let mut properties: BTreeMap<_, _> = own_and_shared
+            .flat_map(|list| list.iter_bytes())
             .filter(|(_, value)| !value.is_empty())
             .collect();
         for name in TRANSPORT_PROPERTIES.iter().chain(&timer::MARKS) {
@@ -112,11 +112,11 @@ impl<'m> Identity<'m> {
     /// consumer's retry.
     pub(super) fn from_message(message: &AppendMessage<'m>) -> Option<Self> {
         // Records that are flagged as prepared or rolled back get no consume queue entry.
-        let is_in_queue =
+        let gets_queue_entry =
             [TRANSACTION_NONE, TRANSACTION_COMMIT].contains(&transaction(message.sys_flag));
         // The broker uses `prepared_transaction_offset` to link its own copies to their originals.
         let is_copy = message.prepared_transaction_offset != 0 && !is_commit(message);
-        if is_copy || message.reconsume_times > 0 || !is_in_queue {
+        if is_copy || message.reconsume_times > 0 || !gets_queue_entry {
             return None;
         }
         let mut unique_key = None;

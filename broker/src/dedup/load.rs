@@ -1,5 +1,5 @@
 //! Loads new deduplication windows from the consume queues, newest message first and a chunk at a time.
-//! After a read error, a window may miss duplicates.
+//! After a read error, `record_gap` marks the window as incomplete, and it may miss duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,8 +44,8 @@ impl Dedup {
             self.record_gap(topics, &error);
         }
         let mut loads = Vec::new();
-        let mut start_load = |sources: &[&str], window_starts_ms: BTreeMap<String, i64>| {
-            let queues = sources
+        let mut start_load = |scanned_topics: &[&str], window_starts_ms: BTreeMap<String, i64>| {
+            let queues = scanned_topics
                 .iter()
                 .flat_map(|topic| self.store.queues().of_topic(topic));
             match NewestFirst::new(&self.store, queues) {
@@ -132,7 +132,8 @@ impl WindowLoad {
             let entry = dedup.entry_of(identity, record);
             let mut windows = dedup.windows.lock();
             if record.store_timestamp() >= *start_ms {
-                if !windows.push_oldest(identity.topic, entry) {
+                let had_room = windows.push_oldest(identity.topic, entry);
+                if !had_room {
                     self.window_starts_ms.remove(identity.topic);
                 }
             } else if let Some(window) = windows.get_mut(identity.topic) {

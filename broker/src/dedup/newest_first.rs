@@ -32,6 +32,7 @@ struct Cursor {
     read_from: i64,
     /// Entries that have been read but not returned yet, the newest last.
     locations: Vec<RecordLocation>,
+    /// Set by `NewestFirst::close`.
     is_closed: bool,
 }
 
@@ -84,17 +85,19 @@ impl NewestFirst {
             .rev()
             .map(|(location, _)| (location.log_offset, location.len))
             .collect();
-        let found = intact_records(store, &locations)?.into_iter().rev();
-        let records = found.zip(chunk).filter_map(|(found, (location, index))| {
-            let record = store.reader().checked_record(
-                &self.cursors[index].queue,
-                location.queue_offset,
-                found,
-            );
-            // Skip a damaged record instead of waiting for its repair, because sends are blocked until the window is
-            // loaded.
-            Some((record.ok()??, index))
-        });
+        let unchecked = intact_records(store, &locations)?.into_iter().rev();
+        let records = unchecked
+            .zip(chunk)
+            .filter_map(|(found, (location, index))| {
+                let record = store.reader().checked_record(
+                    &self.cursors[index].queue,
+                    location.queue_offset,
+                    found,
+                );
+                // Skip a damaged record instead of waiting for its repair, because sends are blocked until the window is
+                // loaded.
+                Some((record.ok()??, index))
+            });
         Ok(records.collect())
     }
 

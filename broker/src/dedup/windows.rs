@@ -113,11 +113,11 @@ impl Windows {
         let Some(window) = self.by_topic.get_mut(topic) else {
             return;
         };
-        let before = window.capacity();
-        let capacity = new_capacity(before);
+        let old_capacity = window.capacity();
+        let capacity = new_capacity(old_capacity);
         window.resize(capacity);
-        self.slots = self.slots - before + capacity;
-        self.by_capacity.remove(&(before, topic.to_owned()));
+        self.slots = self.slots - old_capacity + capacity;
+        self.by_capacity.remove(&(old_capacity, topic.to_owned()));
         if capacity > 0 {
             self.by_capacity.insert((capacity, topic.to_owned()));
         }
@@ -145,13 +145,15 @@ mod tests {
                 .map(|topic| (topic.to_owned(), 60_000))
                 .into(),
         );
-        for at in 1..=20_000 {
-            let topic = if at > 10_000 && at % 100 == 0 {
+        // "busy" takes all slots before "quiet" gets the first of its 100 messages.
+        for log_offset in 1..=20_000 {
+            let topic = if log_offset > 10_000 && log_offset % 100 == 0 {
                 "quiet"
             } else {
                 "busy"
             };
-            windows.push_newest(topic, Entry::new(at as u64, at, 0));
+            let (hash, stored_ms) = (log_offset as u64, 0);
+            windows.push_newest(topic, Entry::new(hash, log_offset, stored_ms));
             assert!(windows.bytes() <= limit);
         }
         let lengths =
@@ -159,11 +161,17 @@ mod tests {
         assert_eq!(lengths(&windows), [512, 100]);
         windows.set_limit(limit / 4);
         assert_eq!(lengths(&windows), [128, 100]);
+        // The log now starts at the last message.
         windows.expire(0, 20_000);
         assert_eq!(lengths(&windows), [0, 1]);
+        // The window's 60 s have passed since the store time, which is rounded up to 1 s.
         windows.expire(61_000, 0);
         assert_eq!(lengths(&windows), [0, 0]);
-        assert_eq!(windows.bytes(), limit / 16);
+        assert_eq!(
+            windows.bytes(),
+            limit / 16,
+            "each expiry has halved both windows"
+        );
         windows.set_topics(BTreeMap::new());
         assert_eq!(windows.bytes(), 0);
     }

@@ -41,6 +41,7 @@ struct SlaveState {
 
 impl TruncationPolicy {
     fn new(slave: SlaveState, master_role: Option<BrokerRole>, master_epoch: i64) -> Self {
+        // An epoch jumps to the next generation when an operator installs a master that may lack messages.
         let operator_accepted_loss = slave
             .epoch
             .is_some_and(|slave_epoch| generation(master_epoch) > generation(slave_epoch));
@@ -186,13 +187,14 @@ mod tests {
         ..ELECTED
     };
 
-    /// What happens to a cut below the confirmed offset, and to one at that offset. `None` means that it is forbidden.
-    fn cuts(
+    /// The quarantine kinds of two truncations: one just below the slave's confirmed offset, and one at that offset.
+    /// `None` means that the truncation is forbidden.
+    fn truncations(
         slave: SlaveState,
-        role: Option<BrokerRole>,
-        epoch: i64,
+        master_role: Option<BrokerRole>,
+        master_epoch: i64,
     ) -> [Option<QuarantineKind>; 2] {
-        let policy = TruncationPolicy::new(slave, role, epoch);
+        let policy = TruncationPolicy::new(slave, master_role, master_epoch);
         [499, 500].map(|at| (!policy.forbids_truncation_at(at)).then(|| policy.quarantine_kind(at)))
     }
 
@@ -203,38 +205,44 @@ mod tests {
             ..ELECTED
         };
         for slave in [ELECTED, CONFIGURED, without_epochs] {
-            assert_eq!(cuts(slave, SYNC, 8), [None, Some(QuarantineKind::Plain)]);
+            assert_eq!(
+                truncations(slave, SYNC, 8),
+                [None, Some(QuarantineKind::Plain)]
+            );
         }
-        assert_eq!(cuts(without_epochs, SYNC, next_generation(7))[0], None);
+        assert_eq!(
+            truncations(without_epochs, SYNC, next_generation(7))[0],
+            None
+        );
     }
 
     #[test]
     fn a_master_that_reuses_an_epoch_costs_nothing() {
         for epoch in [6, 7] {
-            assert_eq!(cuts(ELECTED, SYNC, epoch), [None, None]);
+            assert_eq!(truncations(ELECTED, SYNC, epoch), [None, None]);
         }
     }
 
     #[test]
     fn a_chosen_loss_raises_the_alarm() {
-        let (alarm, forced) = (Some(QuarantineKind::Stranded), next_generation(7));
+        let (alarm, forced_epoch) = (Some(QuarantineKind::Stranded), next_generation(7));
         for slave in [ELECTED, CONFIGURED] {
             assert_eq!(
-                cuts(slave, SYNC, forced + 2),
+                truncations(slave, SYNC, forced_epoch + 2),
                 [alarm, Some(QuarantineKind::Plain)]
             );
         }
-        assert_eq!(cuts(CONFIGURED, ASYNC, 8), [alarm, alarm]);
-        assert_eq!(cuts(ELECTED, ASYNC, 8), [None, alarm]);
+        assert_eq!(truncations(CONFIGURED, ASYNC, 8), [alarm, alarm]);
+        assert_eq!(truncations(ELECTED, ASYNC, 8), [None, alarm]);
     }
 
     #[test]
     fn a_forced_election_excuses_no_later_loss() {
-        let forced = next_generation(7);
+        let forced_epoch = next_generation(7);
         let slave = SlaveState {
-            epoch: Some(forced),
+            epoch: Some(forced_epoch),
             ..ELECTED
         };
-        assert_eq!(cuts(slave, SYNC, forced + 1)[0], None);
+        assert_eq!(truncations(slave, SYNC, forced_epoch + 1)[0], None);
     }
 }

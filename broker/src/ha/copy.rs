@@ -215,6 +215,7 @@ pub(super) struct CopySession<'b> {
     consecutive_heartbeats: usize,
     /// The offset and the time of the last acknowledgement.
     last_ack: (i64, Instant),
+    /// The offset and the time of the last progress message in the broker's log output.
     last_progress: (i64, Instant),
     damaged_range: Option<DamagedRange>,
     is_log_verified: bool,
@@ -237,6 +238,7 @@ impl<'b> CopySession<'b> {
             replication,
             start,
             master_end,
+            // Masters that report a journaling role also know `Frame::Leave`.
             may_send_leave: log
                 .as_ref()
                 .is_some_and(|log| log.journaling_role.is_some())
@@ -286,7 +288,7 @@ impl<'b> CopySession<'b> {
             // An error is held back until the data before it has been appended.
             let decoded = loop {
                 match self.protocol.next_chunk(&mut received, &mut self.users) {
-                    Ok(Some(part)) => self.compare_and_buffer(part).await?,
+                    Ok(Some(chunk)) => self.compare_and_buffer(chunk).await?,
                     Ok(None) => break Ok(()),
                     Err(error) => break Err(error),
                 }
@@ -328,12 +330,13 @@ impl<'b> CopySession<'b> {
             let renewal_interval = self.lease / RENEWALS_PER_LEASE;
             let end = self.durable_end(renewal_interval).await;
             // A mini-MQ master needs an acknowledgement even without progress, to renew its lease. A pending fsync will
-            // be followed by an acknowledgement anyway, so send one before it only if the lease is due for renewal.
+            // be followed by an acknowledgement anyway, so send an earlier one only if the lease is due for renewal.
             //
             // Acknowledge nothing here before the log is verified, since the logs may have diverged.
+            let (acked_end, acked_at) = self.last_ack;
             let master_expects_ack = matches!(self.protocol, Protocol::Frames { .. })
-                && (self.pending_fsync.is_none() || self.last_ack.1.elapsed() >= renewal_interval);
-            let is_due = end > self.last_ack.0 || master_expects_ack;
+                && (self.pending_fsync.is_none() || acked_at.elapsed() >= renewal_interval);
+            let is_due = end > acked_end || master_expects_ack;
             if self.is_log_verified && is_due {
                 self.acknowledge(&mut stream, end).await?;
             }
@@ -392,7 +395,8 @@ impl<'b> CopySession<'b> {
                     ms(config.ha_housekeeping_interval),
                 )
             };
-            let until = (self.last_ack.1 + heartbeat).min(self.last_received + idle_timeout);
+            let (acked_end, acked_at) = self.last_ack;
+            let deadline = (acked_at + heartbeat).min(self.last_received + idle_timeout);
             received.reserve(CHUNK_LEN as usize);
             let read = tokio::select! {
                 biased;
@@ -406,7 +410,7 @@ impl<'b> CopySession<'b> {
                     self.pending_fsync = None;
                     return Ok(());
                 }
-                read = tokio::time::timeout_at(until, stream.read_buf(received)) => read,
+                read = tokio::time::timeout_at(deadline, stream.read_buf(received)) => read,
             };
             match read {
                 Ok(Ok(0)) => return Err(CopyError::Closed),
@@ -421,7 +425,7 @@ impl<'b> CopySession<'b> {
                 Err(_) if self.last_received.elapsed() >= idle_timeout => {
                     return Err(ConnectionError::Silent(idle_timeout).into());
                 }
-                Err(_) => self.acknowledge(stream, self.last_ack.0).await?,
+                Err(_) => self.acknowledge(stream, acked_end).await?,
             }
         }
     }
@@ -452,8 +456,8 @@ impl<'b> CopySession<'b> {
     }
 
     /// Compares the chunk with the slave's log where they overlap, and keeps the rest for [`Self::append`].
-    async fn compare_and_buffer(&mut self, part: LogChunk) -> Result<(), CopyError> {
-        let LogChunk { at, mut bytes } = part;
+    async fn compare_and_buffer(&mut self, chunk: LogChunk) -> Result<(), CopyError> {
+        let LogChunk { at, mut bytes } = chunk;
         self.users.on_log_data();
         let local_end = self.start.local.end;
         // An empty slave that requested offset 0 has left the choice of the first offset to the master.
@@ -539,7 +543,7 @@ impl<'b> CopySession<'b> {
             let fault = match whole_len(&self.unappended) {
                 0 if self.may_complete_record() => break,
                 0 => ReplicaError::CutShort { at },
-                whole => match self.append_until(at.get() + whole as i64, None).await {
+                records_len => match self.append_until(at.get() + records_len as i64, None).await {
                     Err(CopyError::Append(
                         fault @ (ReplicaError::Damaged { .. }
                         | ReplicaError::NoRecord { .. }
@@ -548,6 +552,7 @@ impl<'b> CopySession<'b> {
                     appended => return appended,
                 },
             };
+            // Append the intact records before the fault first, so that the damage begins the buffer.
             match internal::intact_len(&self.unappended, at.get(), log.file_size()) {
                 0 => self.damaged_range = Some(self.damaged_range_at(at.get(), fault).await?),
                 intact_len => {
@@ -583,9 +588,9 @@ impl<'b> CopySession<'b> {
             }
             _ => Vec::new(),
         };
-        let damaged_range = match (given_up.iter().find(|part| part.contains(&at)), fault) {
-            (Some(part), _) => DamagedRange {
-                end: part.end,
+        let damaged_range = match (given_up.iter().find(|range| range.contains(&at)), fault) {
+            (Some(range), _) => DamagedRange {
+                end: range.end,
                 state: DamageState::GivenUp,
             },
             // The same record has now arrived damaged twice, so reconnecting did not help. Copy it as it is, since
@@ -646,7 +651,7 @@ impl<'b> CopySession<'b> {
 
     /// Also logs the progress, until the slave has caught up.
     fn check_if_caught_up(&mut self, end: i64) {
-        let (before, when) = self.last_progress;
+        let (logged_end, logged_at) = self.last_progress;
         let missing = self.master_end - end;
         if self.has_caught_up {
             return;
@@ -654,8 +659,8 @@ impl<'b> CopySession<'b> {
         self.has_caught_up = missing <= 0;
         if self.has_caught_up {
             tracing::info!("the slave has caught up with its master: it has the log up to {end}");
-        } else if when.elapsed() >= PROGRESS_INTERVAL {
-            let rate = (end - before) as f64 / when.elapsed().as_secs_f64() / 1e6;
+        } else if logged_at.elapsed() >= PROGRESS_INTERVAL {
+            let rate = (end - logged_end) as f64 / logged_at.elapsed().as_secs_f64() / 1e6;
             tracing::info!(
                 "the slave has the log up to {end} and lacks {missing} bytes; it copies {rate:.0} MB/s"
             );

@@ -101,12 +101,12 @@ pub(super) async fn send_offset(
 /// Writes all slices with as few system calls as possible. The first slice must not be empty.
 pub(super) async fn write_all(
     writer: &mut (impl AsyncWrite + Unpin),
-    mut rest: &mut [IoSlice<'_>],
+    mut unwritten: &mut [IoSlice<'_>],
 ) -> io::Result<()> {
-    while !rest.is_empty() {
-        match writer.write_vectored(rest).await? {
+    while !unwritten.is_empty() {
+        match writer.write_vectored(unwritten).await? {
             0 => return Err(io::ErrorKind::WriteZero.into()),
-            written => IoSlice::advance_slices(&mut rest, written),
+            written => IoSlice::advance_slices(&mut unwritten, written),
         }
     }
     writer.flush().await

@@ -187,16 +187,16 @@ impl Replication {
         let (mut reader, mut writer) = tokio::io::split(&mut stream);
         let mut offsets = OffsetDecoder::default();
         // A mini-MQ slave sends −1 as its first offset, and continues with frames. If this master is slow to answer,
-        // the slave takes it for a RocketMQ master, and sends a real offset too. Read only 8 bytes, so that the second
-        // offset does not hide the −1.
-        let first = (&mut reader).take(size_of::<i64>() as u64);
-        let requested = self.next_offset(first, &mut offsets).await?;
+        // the slave assumes a RocketMQ master, and sends a real offset too. Read only 8 bytes, because `next_offset`
+        // would return only the second offset.
+        let first_bytes = (&mut reader).take(size_of::<i64>() as u64);
+        let requested = self.next_offset(first_bytes, &mut offsets).await?;
         let mut frames = (requested == -1).then(FrameReader::for_slave_frames);
         let (at, account) = match &mut frames {
             Some(frames) => {
                 let connection = (&mut reader, &mut writer);
                 match self.admit(peer, connection, frames).await {
-                    Err(restores @ JoinError::MasterRestores) => {
+                    Err(refusal @ JoinError::MasterRestores) => {
                         drop(eviction);
                         if let Err(error) = self.restore(stream).await {
                             tracing::error!(
@@ -204,7 +204,7 @@ impl Replication {
                                  again; with minInSyncReplicas=1 this master goes on without these messages"
                             );
                         }
-                        return Err(restores.into());
+                        return Err(refusal.into());
                     }
                     admitted => admitted.map(|(at, account)| (at, Some(Arc::new(account))))?,
                 }
@@ -218,6 +218,7 @@ impl Replication {
                 (at, None)
             }
         };
+        // The connection is identified now, and can no longer be evicted.
         drop(eviction);
         // The slave may be reconnecting because it got a damaged record. Try to repair that before sending it again.
         self.repair_for_slave(at).await;
@@ -228,7 +229,7 @@ impl Replication {
         let leave_requested = CancellationToken::new();
         let read_acks = async {
             loop {
-                let (end, time) = match &mut frames {
+                let (end, frame_sent_at) = match &mut frames {
                     Some(frames) => match frames.next(&mut reader, self.receive_timeout()).await? {
                         Frame::Ack {
                             end,
@@ -246,9 +247,10 @@ impl Replication {
                         }
                         _ => return Err(ConnectionError::Unexpected("an acknowledgement").into()),
                     },
+                    // A RocketMQ slave sends no time.
                     None => (self.next_offset(&mut reader, &mut offsets).await?, 0),
                 };
-                if !self.slaves.record_ack(peer, end, time) {
+                if !self.slaves.record_ack(peer, end, frame_sent_at) {
                     return Err(FeedError::AckBeyondSent(end));
                 }
             }
@@ -342,7 +344,7 @@ impl Replication {
                 };
                 // A change of ACL users counts as replicated once the slave acknowledges a record that was appended
                 // after the change. The change must therefore be sent before that record. Check for changes after
-                // reading the bytes, because an earlier check could miss a change that is older than a record in them.
+                // the read, because an earlier check could miss a change that is older than one of the records read.
                 users.send_if_changed(&mut writer).await?;
                 let end = at + bytes.len() as i64;
                 // Record the offset before the write, since the acknowledgement may arrive before the write returns.
@@ -355,7 +357,8 @@ impl Replication {
             if std::mem::take(&mut is_catching_up) {
                 tracing::info!("the slave at {peer} was sent the whole log, up to {at}");
             }
-            let interval = self.heartbeat_interval(framed, confirmed >= at);
+            let all_confirmed = confirmed >= at;
+            let interval = self.heartbeat_interval(framed, all_confirmed);
             if last_write.elapsed() >= interval {
                 confirmed = self
                     .send_chunk(&mut writer, at, Bytes::new(), framed)

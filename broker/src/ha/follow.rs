@@ -8,6 +8,7 @@
 //! Truncating takes a restart of the broker. If the master's log begins after the end of this one, the broker restarts
 //! with an empty log.
 
+use minimq_protocol::internal::MASTER_ID;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use minimq_store::{PhysicalOffset, Store};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::base::{MASTER_ID, Refusal, Target, in_thread};
+use crate::base::{Refusal, Target, in_thread};
 use crate::log::journal::Gap;
 
 use super::confirmed::TruncationPolicy;
@@ -39,6 +40,8 @@ const LEAVE_TIMEOUT: Duration = Duration::from_millis(1_500);
 const ELECTION_GRACE: Duration = Duration::from_secs(3);
 /// While nothing is copied, the slave asks the name servers at this interval where the master is.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
+/// The factor by which `Follower::compare_len` grows if a comparison has to begin earlier.
+const COMPARE_LEN_GROWTH: i64 = 16;
 
 /// The start of the record that contains the log offset `at`.
 pub(super) fn record_start(store: &Store, at: i64) -> Result<i64, CopyError> {
@@ -105,10 +108,10 @@ impl Replication {
     pub(crate) fn start_following(self: &Arc<Self>) {
         let follow_token = self.stopping.child_token();
         *self.master.follow_token.lock() = follow_token.clone();
-        let copying = &self.master.copy_tasks;
+        let copy_tasks = &self.master.copy_tasks;
         let replication = self.clone();
-        copying.reopen();
-        self.tasks.spawn(copying.track_future(async move {
+        copy_tasks.reopen();
+        self.tasks.spawn(copy_tasks.track_future(async move {
             follow_token
                 .run_until_cancelled(async {
                     tokio::join!(replication.follow_master(), replication.copy_tables())
@@ -122,6 +125,7 @@ impl Replication {
         self.master.follow_token.lock().cancel();
         self.master.copy_tasks.close();
         self.master.copy_tasks.wait().await;
+        // Scheduling a truncation closes the gate.
         if self.store.log_store().gate().is_closed() {
             return Err(Refusal::error(
                 "this slave starts again because its log differs from its master's: try again in a few seconds",
@@ -134,6 +138,7 @@ impl Replication {
     /// once if there is no connection, or if the master does not support that frame.
     pub(crate) async fn leave_master(&self) {
         self.master.leaving.cancel();
+        // `GracefulLeaveGuard` clears `supports_leave` when the connection ends.
         let mut is_connected = self.master.supports_leave.subscribe();
         let _ = tokio::time::timeout(
             LEAVE_TIMEOUT,
@@ -222,10 +227,10 @@ impl Follower<'_> {
             let mut address_watch = self.replication.master.watch_addresses();
             let uses_elections = self.replication.role.uses_elections();
             // Watch for a new master during the handshake too, since a vanished master never answers it.
-            let ended = tokio::select! {
+            let error = tokio::select! {
                 biased;
-                Err(ended) = self.follow(&master) => ended,
-                _ = address_watch.wait_for(|now| now.as_ref() != Some(&master)), if uses_elections => {
+                Err(error) = self.follow(&master) => error,
+                _ = address_watch.wait_for(|current| current.as_ref() != Some(&master)), if uses_elections => {
                     CopyError::OtherMaster
                 }
             };
@@ -235,7 +240,7 @@ impl Follower<'_> {
                 self.replication.master.progress.record_master_unreachable();
             }
             let compared_all = self.compare_len >= self.replication.store.log().max_offset().get();
-            let ended = match ended {
+            let error = match error {
                 // The comparison already began at the first offset that both logs have, so it cannot go further back.
                 CopyError::Mismatch(LogMismatch::CompareMore(first)) if compared_all => {
                     CopyError::Mismatch(LogMismatch::DiffersFromStart(first))
@@ -244,17 +249,17 @@ impl Follower<'_> {
                     tracing::info!(
                         "the master's log differs at offset {from}: comparing from an earlier offset on"
                     );
-                    self.compare_len = self.compare_len.saturating_mul(16);
+                    self.compare_len = self.compare_len.saturating_mul(COMPARE_LEN_GROWTH);
                     continue;
                 }
                 CopyError::Mismatch(mismatch) => match self.truncate_and_restart(mismatch).await {
                     // The broker is restarting.
                     Ok(()) => return std::future::pending().await,
-                    Err(ended) => ended,
+                    Err(error) => error,
                 },
-                ended => ended,
+                error => error,
             };
-            if matches!(ended, CopyError::SteppedDown) {
+            if matches!(error, CopyError::SteppedDown) {
                 if !self.replication.master.writes_journal() {
                     self.replication.copy_last_tables(&master.clients).await;
                 }
@@ -263,8 +268,8 @@ impl Follower<'_> {
             if self.replication.master.leaving.is_cancelled() {
                 return std::future::pending().await;
             }
-            let problem = format!("cannot copy the master at {}: {ended}", master.log);
-            self.report_error(problem, ended.needs_operator());
+            let problem = format!("cannot copy the master at {}: {error}", master.log);
+            self.report_error(problem, error.needs_operator());
             // The master may have moved: register again to get its current addresses. An elected master's addresses
             // come with the answers to heartbeats instead.
             if !uses_elections
@@ -275,7 +280,8 @@ impl Follower<'_> {
                 self.last_lookup = Some(Instant::now());
                 self.replication.registration.changed();
             }
-            let is_recent_error = self.error_since_and_logged.0.elapsed() < ELECTION_GRACE;
+            let (error_since, _) = self.error_since_and_logged;
+            let is_recent_error = error_since.elapsed() < ELECTION_GRACE;
             let pause = if self.may_be_failing_over() && is_recent_error {
                 FAILOVER_BACKOFF
             } else {
@@ -284,7 +290,7 @@ impl Follower<'_> {
             let mut address_watch = self.replication.master.watch_addresses();
             let _ = tokio::time::timeout(
                 pause,
-                address_watch.wait_for(|now| now.as_ref() != Some(&master)),
+                address_watch.wait_for(|current| current.as_ref() != Some(&master)),
             )
             .await;
         }
@@ -313,7 +319,7 @@ impl Follower<'_> {
         if logged || self.may_be_failing_over() && since.elapsed() < ELECTION_GRACE {
             return;
         }
-        self.error_since_and_logged.1 = true;
+        self.error_since_and_logged = (since, true);
         if needs_operator {
             tracing::error!("{problem}");
         } else {
@@ -404,19 +410,19 @@ impl Follower<'_> {
             .await?;
         let _leave_guard = GracefulLeaveGuard::new(self.replication);
         let mut copy = CopySession::new(self.replication, start, master_end, master_log);
-        let ended = tokio::select! {
+        let error = tokio::select! {
             biased;
-            Err(ended) = copy.run(stream) => ended,
+            Err(error) = copy.run(stream) => error,
             Some(gap) = new_gap => CopyError::NeedsSnapshot(gap),
         };
         if copy.is_log_verified() {
             self.compare_len = range::INITIAL_COMPARE_LEN;
-        } else if matches!(ended, CopyError::Closed) {
+        } else if matches!(error, CopyError::Closed) {
             // The master may have refused the requested offset because its log ended before that offset at startup.
             // Request an earlier one next time.
-            self.compare_len = self.compare_len.saturating_mul(16);
+            self.compare_len = self.compare_len.saturating_mul(COMPARE_LEN_GROWTH);
         }
-        Err(ended)
+        Err(error)
     }
 
     /// If the master writes a journal, this slave builds its tables from the log from now on.
@@ -428,16 +434,19 @@ impl Follower<'_> {
         let authorizes_forwarded = log.is_some_and(|log| log.features.checks_forwarded);
         *self.replication.master.authorizing_master.lock() =
             authorizes_forwarded.then(|| master.clients.clone());
-        let role = log.and_then(|log| log.journaling_role);
+        let journaling_role = log.and_then(|log| log.journaling_role);
         self.replication
             .master
             .has_journal
-            .send_replace(Some(role.is_some()));
+            .send_replace(Some(journaling_role.is_some()));
         let replication = self.replication.clone();
         let address = master.clients.clone();
-        if role.is_some() {
+        if journaling_role.is_some() {
             blocking(move || {
-                replication.role.files.save_last_master(&address, role);
+                replication
+                    .role
+                    .files
+                    .save_last_master(&address, journaling_role);
                 replication.log.journal.reload()
             })
             .await?;

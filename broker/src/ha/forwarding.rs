@@ -64,15 +64,15 @@ impl Forwarding {
 
     /// Records that a client used this broker `age` ago.
     pub(crate) fn record_use(&self, age: Duration) {
-        let used = &mut self.times.lock().last_used;
-        *used = boot_time().checked_sub(age).max(*used);
+        let last_used = &mut self.times.lock().last_used;
+        *last_used = boot_time().checked_sub(age).max(*last_used);
     }
 
     pub(crate) async fn wait_until_unused(&self) {
         let deadline = boot_time() + WINDOW;
         let is_used = || {
-            let used = self.times.lock().last_used;
-            used.is_some_and(|used| boot_time() < deadline.min(used + IDLE_TIMEOUT))
+            let last_used = self.times.lock().last_used;
+            last_used.is_some_and(|used_at| boot_time() < deadline.min(used_at + IDLE_TIMEOUT))
         };
         if is_used() {
             tracing::info!(

@@ -324,7 +324,11 @@ impl Frame {
     fn from_parts(kind: u32, [a, b, c]: [i64; 3], payload: Bytes) -> Option<Self> {
         let mut rest = &payload[..];
         Some(match kind {
-            1 => Self::Join(Join::decode(&mut rest, [a, b, c])?, rest.try_into().ok()?),
+            1 => {
+                let join = Join::decode(&mut rest, [a, b, c])?;
+                let signature = rest.try_into().ok()?;
+                Self::Join(join, signature)
+            }
             2 => Self::MasterLog(MasterLog {
                 first: a,
                 end: b,
@@ -375,8 +379,8 @@ fn encode_header(kind: u32, numbers: [i64; 3], payload: &[u8]) -> [u8; HEADER_LE
     out.put_u32(kind);
     numbers.into_iter().for_each(|number| out.put_i64(number));
     out.put_u32(crc32fast::hash(payload));
-    let sum = crc32fast::hash(&bytes[..HEADER_LEN - 4]);
-    bytes[HEADER_LEN - 4..].copy_from_slice(&sum.to_be_bytes());
+    let header_crc = crc32fast::hash(&bytes[..HEADER_LEN - 4]);
+    bytes[HEADER_LEN - 4..].copy_from_slice(&header_crc.to_be_bytes());
     bytes
 }
 

@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const FAST_INTERVAL: Duration = Duration::from_millis(100);
 /// With `quickFailover`, a master is replaced after this number of missed heartbeats.
 const MAX_MISSED_HEARTBEATS: u64 = 6;
-/// With `quickFailover`, the minimum time without heartbeats before a master is replaced, however short their interval.
+/// With `quickFailover`, a master is replaced only after this much silence, however short the heartbeat interval is.
 const MIN_SILENCE_MS: u64 = 1_500;
 /// A larger clock skew against a name server is logged. `mqadmin clusterDiagnose` has the same limit.
 const MAX_CLOCK_SKEW_MS: u64 = 5_000;
@@ -72,11 +72,11 @@ struct LoggedProblems {
 }
 
 impl LoggedProblems {
-    /// Logs clock skew once for each name server. `asked` and `answered` are local times.
-    fn compare_clocks(&mut self, server: &str, server_ms: i64, (asked, answered): (i64, i64)) {
+    /// Logs clock skew once for each name server. `sent_ms` and `answered_ms` are times of the local clock.
+    fn compare_clocks(&mut self, server: &str, server_ms: i64, (sent_ms, answered_ms): (i64, i64)) {
         // The server read its clock between request and answer. Take the closest local time in that span, so that
         // latency does not count as skew.
-        let local_ms = server_ms.max(asked).min(answered);
+        let local_ms = server_ms.max(sent_ms).min(answered_ms);
         let skew_ms = local_ms.abs_diff(server_ms);
         let warned = &mut self.skewed_servers;
         // Reset the warning only at half the limit, so that a skew near the limit is not logged repeatedly.
@@ -144,7 +144,8 @@ impl Replication {
                 let mut servers = name_servers_of(&self.config.get());
                 logged.replies.retain(|server, _| servers.contains(server));
                 servers.retain(|server| !in_flight.contains(server));
-                match self.send_heartbeats(&servers, false).await {
+                let leaving = false;
+                match self.send_heartbeats(&servers, leaving).await {
                     Ok(heartbeats) => {
                         calls.extend(heartbeats);
                         in_flight.extend(servers);
@@ -160,8 +161,9 @@ impl Replication {
 
     pub(super) async fn send_final_heartbeat(self: &Arc<Self>) {
         let servers = name_servers_of(&self.config.get());
+        let leaving = true;
         // If this fails, the name servers notice the stop a little later.
-        if let Ok(heartbeats) = self.send_heartbeats(&servers, true).await {
+        if let Ok(heartbeats) = self.send_heartbeats(&servers, leaving).await {
             futures_util::future::join_all(heartbeats).await;
         }
     }

@@ -81,13 +81,13 @@ impl Replication {
             .map_err(|_| ConnectionError::Silent(self.timings.handshake_step))??;
         let greeting =
             Greeting::decode(&greeting).ok_or(ConnectionError::Unexpected("a greeting"))?;
-        let ha = self.clone();
+        let replication = self.clone();
         let (epoch_state, needs_snapshot) = blocking(move || {
-            let epoch_state = ha.store.log_store().take_part(StoreRole::Slave)?;
-            Ok((
-                epoch_state,
-                ha.log.end() > 0 && !ha.log.journal.has_snapshot(),
-            ))
+            // `take_part` returns the store's replication state, and creates that state on first use.
+            let epoch_state = replication.store.log_store().take_part(StoreRole::Slave)?;
+            let needs_snapshot =
+                replication.log.end() > 0 && !replication.log.journal.has_snapshot();
+            Ok((epoch_state, needs_snapshot))
         })
         .await?;
         let account = self.account.as_ref();
@@ -191,15 +191,16 @@ impl Replication {
             self.log.request_snapshot();
         }
         // The end of the slave's log and the offset at which copying starts differ only for a RocketMQ slave.
+        let slave_end = start_offset;
         self.slaves
-            .add(peer, Some(join.member), start_offset, start_offset)
+            .add(peer, Some(join.member), slave_end, start_offset)
             .map_err(|error| JoinError::Refused(error.to_string()))?;
         Ok((start_offset, account))
     }
 
     /// Refuses a slave that has followed a newer master. With elections, that is any slave with a higher epoch. With
-    /// configured roles, the epoch also rises at each restart of the master, so `is_outdated_by` looks for the jump to
-    /// a new generation that only a promotion causes.
+    /// configured roles, the epoch also rises at each restart of the master, so `is_outdated_by` looks for the large
+    /// jump of the epoch number that only the promotion of a slave causes.
     fn refuse_if_outdated(
         &self,
         join: &Join,

@@ -153,8 +153,8 @@ impl Replication {
             return;
         }
         // With elections, refusing writes makes producers look for the new master. With `ASYNC_FLUSH`, sends do not
-        // wait for the disk, and would not notice the hang without a refusal. In the remaining case, producers already
-        // get a flush timeout.
+        // wait for the disk, and would not notice the hang without a refusal. With `SYNC_FLUSH` and no elections,
+        // producers already get a flush timeout.
         let needs_refusal = self.role.uses_elections() || !self.store.log_store().is_sync_flush();
         let refuses = fault == Some(MachineFault::HungDisk) && needs_refusal;
         let refusal = refuses.then(|| Refusal {
@@ -172,6 +172,7 @@ impl Replication {
 
     /// The check needs its own thread, because a frozen disk blocks the runtime's workers.
     pub(crate) async fn watch_machine_health(self: Arc<Self>) {
+        // The ticks end when the guard is dropped.
         let (_guard, ticks) = blocking_ticks(CHECK_INTERVAL);
         let replication = self.clone();
         self.tasks

@@ -39,7 +39,7 @@ pub struct Master {
     /// The client address of the master that this slave last connected to. `None` if that master does not check the
     /// client's permissions on forwarded requests.
     pub(super) authorizing_master: Mutex<Option<String>>,
-    /// Keeps the log from growing while `tables` deletes the queues of topics that the master has deleted.
+    /// Keeps the log from growing while the module `tables` deletes the queues of topics that the master has deleted.
     pub(super) append_lock: tokio::sync::Mutex<()>,
     /// The offset of the last record that arrived damaged, or −1.
     last_damaged_offset: AtomicI64,
@@ -111,9 +111,10 @@ impl Master {
     }
 
     /// Returns whether the addresses changed.
-    pub(super) fn set_addresses(&self, elected: &MasterAddresses) -> bool {
+    pub(super) fn set_addresses(&self, new: &MasterAddresses) -> bool {
         let is_new = self.addresses.send_if_modified(|addresses| {
-            addresses.replace(elected.clone()).as_ref() != Some(elected)
+            let old = addresses.replace(new.clone());
+            old.as_ref() != Some(new)
         });
         self.update_reachability();
         is_new
@@ -245,22 +246,30 @@ mod tests {
 
     #[test]
     fn the_masters_address_comes_from_the_configuration_or_the_name_servers() {
-        let told = Master::new(None);
-        assert_eq!(told.places(), None);
-        assert!(*told.watch_unreachable().borrow());
-        told.update_from_registration(&RegistrationAnswer::default(), "own:1");
-        assert_eq!(told.places(), None, "they know none yet");
-        told.update_from_registration(&answer("m:2", "m:1"), "own:1");
-        assert_eq!(told.places(), places("m:2", "m:1"));
-        told.update_from_registration(&RegistrationAnswer::default(), "own:1");
-        assert_eq!(told.places(), places("m:2", "m:1"), "it may come back");
-        assert!(!*told.watch_unreachable().borrow());
-        told.set_replication_error(Some("it does not answer".to_owned()));
-        assert!(*told.watch_unreachable().borrow());
+        let discovered = Master::new(None);
+        assert_eq!(discovered.places(), None);
+        assert!(*discovered.watch_unreachable().borrow());
+        discovered.update_from_registration(&RegistrationAnswer::default(), "own:1");
+        assert_eq!(
+            discovered.places(),
+            None,
+            "the name servers know no master yet"
+        );
+        discovered.update_from_registration(&answer("m:2", "m:1"), "own:1");
+        assert_eq!(discovered.places(), places("m:2", "m:1"));
+        discovered.update_from_registration(&RegistrationAnswer::default(), "own:1");
+        assert_eq!(
+            discovered.places(),
+            places("m:2", "m:1"),
+            "the last master may come back"
+        );
+        assert!(!*discovered.watch_unreachable().borrow());
+        discovered.set_replication_error(Some("it does not answer".to_owned()));
+        assert!(*discovered.watch_unreachable().borrow());
 
-        let configured_address = Master::new(Some("s:10912".into()));
-        assert_eq!(configured_address.places(), places("s:10912", "s:10911"));
-        configured_address.update_from_registration(&answer("m:2", "m:1"), "own:1");
-        assert_eq!(configured_address.places(), places("s:10912", "m:1"));
+        let configured = Master::new(Some("s:10912".into()));
+        assert_eq!(configured.places(), places("s:10912", "s:10911"));
+        configured.update_from_registration(&answer("m:2", "m:1"), "own:1");
+        assert_eq!(configured.places(), places("s:10912", "m:1"));
     }
 }

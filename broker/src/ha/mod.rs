@@ -131,10 +131,12 @@ async fn read_log(
     let from = PhysicalOffset(at);
     let end = log.max_offset().min(log.next_file_start(from));
     let len = usize::try_from((end.get() - at).min(max_len)).unwrap_or(0);
-    let read = match log.read(from, len, false)? {
+    let may_wait = false;
+    let read = match log.read(from, len, may_wait)? {
         LogRead::WouldWait => {
             let log = log.clone();
-            blocking(move || log.read(from, len, true)).await?
+            let may_wait = true;
+            blocking(move || log.read(from, len, may_wait)).await?
         }
         read => read,
     };

@@ -88,7 +88,7 @@ pub(super) fn start_offset(requested: i64, log: LogState) -> Result<i64, BadOffs
         _ if requested < first => Err(BadOffset::Deleted { requested, first }),
         // This broker did not have the slave's last bytes at startup, and has not sent them since, so they may be
         // messages that it lost in a crash. Offset 1 is exempt, because an empty mini-MQ slave requests it to get the
-        // whole log, whose first byte is always 0.
+        // whole log. That slave needs no copy of the log's first byte, which is always 0.
         _ if requested > end_at_start.max(sent_before).max(1) => Err(BadOffset::MayHaveDiverged {
             requested,
             end_at_start,
@@ -170,22 +170,22 @@ mod tests {
         assert_eq!(start_offset(0, LOG), Ok(900));
         assert_eq!(start_offset(100, LOG), Ok(100));
         assert_eq!(start_offset(500, LOG), Ok(500));
-        let known = LogState {
+        let fully_sent = LogState {
             sent_before: 950,
             ..LOG
         };
-        assert_eq!(start_offset(950, known), Ok(950));
-        let new = LogState {
+        assert_eq!(start_offset(950, fully_sent), Ok(950));
+        let empty_at_start = LogState {
             first: 0,
             end_at_start: 0,
             ..LOG
         };
-        assert_eq!(start_offset(1, new), Ok(1));
+        assert_eq!(start_offset(1, empty_at_start), Ok(1));
     }
 
     #[test]
     fn a_slave_whose_log_may_differ_is_refused_with_a_remedy() {
-        for (requested, unfit) in [
+        for (requested, expected_error) in [
             (-2, BadOffset::Negative(-2)),
             (1 << 40, {
                 let requested = 1 << 40;
@@ -206,7 +206,7 @@ mod tests {
                 }
             }),
         ] {
-            assert_eq!(start_offset(requested, LOG), Err(unfit));
+            assert_eq!(start_offset(requested, LOG), Err(expected_error));
         }
     }
 
@@ -227,12 +227,12 @@ mod tests {
             sent.extend(encode_head(at, bytes.len()));
             sent.extend(bytes);
         }
-        for step in 1..=sent.len() {
+        for piece_len in 1..=sent.len() {
             let mut blocks = BlockDecoder::default();
             let mut received = BytesMut::new();
             let mut log = Vec::new();
             let mut heartbeats = 0;
-            for bytes in sent.chunks(step) {
+            for bytes in sent.chunks(piece_len) {
                 received.extend_from_slice(bytes);
                 while let Some(part) = blocks.next(&mut received).unwrap() {
                     assert_eq!(part.at, 5 + log.len() as i64);
@@ -243,7 +243,7 @@ mod tests {
             assert_eq!(
                 (log.as_slice(), heartbeats),
                 (&b"abcdefg"[..], 1),
-                "step {step}"
+                "pieces of {piece_len} bytes"
             );
         }
     }

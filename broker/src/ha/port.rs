@@ -20,19 +20,20 @@ use super::Replication;
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(crate) fn ha_port_for(config: &BrokerConfig, port: u16) -> u16 {
+/// With `listenPort=0` the result is 0 too, which stands for any free port.
+pub(crate) fn ha_port_for(config: &BrokerConfig, client_port: u16) -> u16 {
     if config.server.listen_port == 0 {
         0
     } else {
-        port.saturating_add(1)
+        client_port.saturating_add(1)
     }
 }
 
 /// Binds the HA port. Returns its number, and the listener or the reason why there is none.
-pub(crate) fn listen(config: &BrokerConfig, port: u16) -> (u16, Result<Listener, String>) {
-    let ha_port = ha_port_for(config, port);
-    if ha_port == port {
-        let reason = format!("no slave can copy this broker: there is no port above {port}");
+pub(crate) fn listen(config: &BrokerConfig, client_port: u16) -> (u16, Result<Listener, String>) {
+    let ha_port = ha_port_for(config, client_port);
+    if ha_port == client_port {
+        let reason = format!("no slave can copy this broker: there is no port above {client_port}");
         return (ha_port, Err(reason));
     }
     let bound = config.bind_ip().map_err(io::Error::other).and_then(|ip| {
@@ -40,7 +41,7 @@ pub(crate) fn listen(config: &BrokerConfig, port: u16) -> (u16, Result<Listener,
         Ok((listener.local_addr()?.port(), listener))
     });
     match bound {
-        Ok((port, listener)) => (port, Ok(listener)),
+        Ok((bound_port, listener)) => (bound_port, Ok(listener)),
         Err(error) => (ha_port, Err(unavailable_message(ha_port, &error))),
     }
 }
@@ -57,13 +58,13 @@ fn release_socket(port: u16) -> io::Result<unix::SocketAddr> {
 /// If another broker holds the port of `addr` as its HA port, asks that broker to release it.
 pub(crate) async fn request_release(addr: SocketAddr) {
     let is_taken = reserve(addr).is_err_and(|e| e.kind() == io::ErrorKind::AddrInUse);
-    let ask = || {
+    let connect = || {
         let stream = unix::UnixStream::connect_addr(&release_socket(addr.port())?)?;
         stream.set_nonblocking(true)?;
         UnixStream::from_std(stream)
     };
-    if is_taken && let Ok(mut stream) = ask() {
-        // The other broker closes the connection after it has released the port, or refused to.
+    if is_taken && let Ok(mut stream) = connect() {
+        // Connecting is the request. The other broker disconnects after it has released the port, or refused to.
         let _ = tokio::time::timeout(RELEASE_TIMEOUT, stream.read(&mut [0])).await;
     }
 }
@@ -76,6 +77,7 @@ pub(super) async fn wait_for_release_request(ha: &Replication, port: u16) -> Uni
         listener.set_nonblocking(true)?;
         UnixListener::from_std(listener)
     };
+    let root_uid = 0;
     let local_uid = rustix::process::geteuid().as_raw();
     let Ok(listener) = listen() else {
         return std::future::pending().await;
@@ -85,7 +87,7 @@ pub(super) async fn wait_for_release_request(ha: &Replication, port: u16) -> Uni
             Ok((stream, _)) => {
                 let is_same_user_or_root = stream
                     .peer_cred()
-                    .is_ok_and(|peer| [0, local_uid].contains(&peer.uid()));
+                    .is_ok_and(|peer| [root_uid, local_uid].contains(&peer.uid()));
                 if is_same_user_or_root && !ha.slaves.has_served() {
                     return stream;
                 }

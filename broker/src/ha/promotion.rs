@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use minimq_protocol::code::response;
 use minimq_protocol::header::HandOverRequest;
+use minimq_protocol::internal::MASTER_ID;
 use minimq_remoting::CallError;
 use tokio::time::Instant;
 
@@ -107,7 +108,7 @@ impl Replication {
         let assigned = AssignedRole {
             elected_at_ms,
             role,
-            id: 0,
+            id: MASTER_ID,
             master: None,
             replaced: replaced.map(|address| ReplacedMaster {
                 address,
@@ -119,6 +120,7 @@ impl Replication {
             is_clean: handed_over,
         })
         .await?;
+        // Where the log ended when this broker became master.
         let log_end = self.slaves.end_at_start();
         Ok(PromotionOutcome {
             role,
@@ -230,7 +232,9 @@ impl Replication {
                 .unwrap_or(0),
             log_end: table.get("commitLogMaxOffset")?.parse().ok()?,
             // RocketMQ 4.9.8 does not report this field; assume that such a broker is the master.
-            is_master: table.get("brokerActive").is_none_or(|is| is == "true"),
+            is_master: table
+                .get("brokerActive")
+                .is_none_or(|active| active == "true"),
         })
     }
 
@@ -252,7 +256,8 @@ impl Replication {
             .await
             .map_err(|error| error.to_string())?;
         let started = Instant::now();
-        // The length alone is not enough, because a diverged log may be just as long.
+        // Wait until this log is as long as the master's, and replication has no error: a diverged log may be just as
+        // long.
         while self.log.end() < master_log_end || self.master.trouble().is_some() {
             if started.elapsed() >= CATCH_UP_TIMEOUT {
                 // If this request is lost, the master resumes when its pause expires.
@@ -334,8 +339,7 @@ impl Replication {
         if self.config.get().is_slave() {
             return None;
         }
-        // Id 0 is the master's.
-        let other = self.other_members().await.remove(&0)?;
+        let other = self.other_members().await.remove(&MASTER_ID)?;
         self.fetch_peer_state(&other)
             .await
             .filter(|other| other.is_master)?;

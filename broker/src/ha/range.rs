@@ -39,10 +39,10 @@ impl LogBounds {
     }
 }
 
-/// Why a slave's log cannot be continued with its master's. In the messages, "it" is the master.
+/// Why a slave's log cannot be continued with its master's. In the error messages, "it" is the master.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum LogMismatch {
-    /// The logs differ so close to this offset, the start of the compared range, that they may differ before it too.
+    /// The compared range starts at this offset. The logs differ so soon after it that they may differ before it too.
     #[error("its log differs from this slave's at offset {0}")]
     CompareMore(i64),
     /// Both logs are equal before this offset.
@@ -156,8 +156,8 @@ impl CopyStart {
     ) -> Result<Self, LogMismatch> {
         let from = first_offset_to_request(local, master, compare_len)?;
         // The master's log starts with a record header (`HEAD_LEN` bytes), which identifies its record, so one equal
-        // header is proof enough. Elsewhere the range may start inside a message body. Bodies in unrelated logs can be
-        // equal, so a longer match is required there.
+        // header shows that the logs match up to there. Elsewhere the range may start inside a message body. Bodies in
+        // unrelated logs can be equal, so a longer match is required there.
         let min_match_len = if from == master.first {
             HEAD_LEN
         } else {
@@ -217,8 +217,8 @@ impl CopyStart {
         if local == master {
             return Ok(());
         }
-        let equal = local.iter().zip(master).take_while(|(a, b)| a == b).count();
-        let at = at + equal as i64;
+        let equal_len = local.iter().zip(master).take_while(|(a, b)| a == b).count();
+        let at = at + equal_len as i64;
         // A short match may be a coincidence, so the logs may also differ before the compared range, unless no lower
         // offset can be requested.
         let may_differ_earlier =
@@ -279,9 +279,9 @@ mod tests {
 
     #[test]
     fn logs_without_a_common_part_are_a_mismatch() {
-        let away = first_offset_to_request(range(0, 100), range(200, 900), 10);
+        let long_offline = first_offset_to_request(range(0, 100), range(200, 900), 10);
         assert_eq!(
-            away,
+            long_offline,
             Err(LogMismatch::Deleted {
                 first: 200,
                 end: 100
@@ -298,6 +298,8 @@ mod tests {
 
     #[test]
     fn a_slave_gives_up_its_log_only_for_a_master_of_its_own_set() {
+        // An epoch's random `mark` tells it from another set's epoch with the same number.
+        let (same_set, other_set) = (7, 8);
         let epoch = |mark| Epoch {
             number: 1,
             start: PhysicalOffset(0),
@@ -309,17 +311,24 @@ mod tests {
             first: 200,
             end: 900,
             newest_epoch: 1,
-            epochs: vec![epoch(7)],
+            epochs: vec![epoch(same_set)],
         };
         let start = |end, mark| CopyStart::by_epochs(range(0, end), &[epoch(mark)], &master, 10);
-        assert!(matches!(start(100, 7), Err(LogMismatch::Deleted { .. })));
-        assert_eq!(start(100, 8), Err(LogMismatch::Unrelated));
-        assert_eq!(start(200, 8), Err(LogMismatch::Unrelated));
-        assert!(start(0, 8).is_ok(), "it has nothing to lose");
+        assert!(matches!(
+            start(100, same_set),
+            Err(LogMismatch::Deleted { .. })
+        ));
+        assert_eq!(start(100, other_set), Err(LogMismatch::Unrelated));
+        assert_eq!(start(200, other_set), Err(LogMismatch::Unrelated));
+        assert!(
+            start(0, other_set).is_ok(),
+            "an empty slave has nothing to lose"
+        );
     }
 
     #[test]
     fn a_difference_counts_as_the_first_only_after_enough_equal_bytes() {
+        // The first 5 bytes are equal.
         let ours = b"same-ours";
         let theirs = b"same-its";
         let compare = |from, compare_len: i64, at| {

@@ -46,7 +46,8 @@ impl Replication {
     }
 
     /// Verifies this master's log from a connecting slave's start offset `from` on, and waits briefly for any repair. A
-    /// slave that receives a damaged record reconnects a little before that record, and would otherwise get it again.
+    /// slave that receives a damaged record reconnects with a start offset a little before that record, and would
+    /// otherwise get it again.
     pub(super) async fn repair_for_slave(&self, from: i64) {
         // Recent bytes are sent from memory, so damage on the disk cannot affect them.
         if self.store.log().is_hot(PhysicalOffset(from)) {
@@ -55,7 +56,7 @@ impl Replication {
         let store = self.store.clone();
         // An error can be ignored: the slave checks the records too, and reports any damage.
         let _ = blocking(move || internal::find_damage(&store, from..from + VERIFY_LEN)).await;
-        let is_ahead = |part: &DamagedPart| part.log_range().end > from;
+        let is_ahead_of_slave = |part: &DamagedPart| part.log_range().end > from;
         let decided = async {
             while self
                 .store
@@ -63,7 +64,7 @@ impl Replication {
                 .damage()
                 .undecided()
                 .iter()
-                .any(is_ahead)
+                .any(is_ahead_of_slave)
             {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
@@ -74,7 +75,8 @@ impl Replication {
     /// Returns a message for the operator if damage remains.
     async fn repair_round(&self) -> Result<Option<String>, StoreError> {
         let damage = self.store.log_store().damage();
-        damage.remove(&(0..self.store.log().min_offset().get()));
+        let deleted_by_retention = 0..self.store.log().min_offset().get();
+        damage.remove(&deleted_by_retention);
         if damage.has_reports() {
             let store = self.store.clone();
             blocking(move || internal::check_reports(&store)).await?;

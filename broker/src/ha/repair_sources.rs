@@ -10,12 +10,13 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use minimq_protocol::code::response;
 use minimq_protocol::header::LONGEST_LOG_READ;
+use minimq_protocol::internal::MASTER_ID;
 use minimq_store::internal::{
     DamageState, DamagedPart, Patch, first_intact_run, intact_len, next_intact_record,
 };
 use minimq_store::{PhysicalOffset, Store, StoreError, common_point};
 
-use crate::base::{LogHistory, MASTER_ID, PeerError, Peers, Target, may_block, name_servers_of};
+use crate::base::{LogHistory, PeerError, Peers, Target, may_block, name_servers_of};
 use crate::config::BrokerConfig;
 use crate::log::damage::awaiting_repair_message;
 use crate::log::records::read_bytes;
@@ -183,11 +184,11 @@ impl<'a> RepairSources<'a> {
         if self.config.store.skip_damaged_records {
             return RepairAction::GiveUp;
         }
-        if !self
+        let all_lack_copy = self
             .required_members
             .as_ref()
-            .is_some_and(|all| all.is_subset(&result.without_copy))
-        {
+            .is_some_and(|all| all.is_subset(&result.without_copy));
+        if !all_lack_copy {
             return RepairAction::Wait(awaiting_repair_message(&damaged_range));
         }
         // No member has a copy. Keep waiting only if the part was found at run time (`Waiting`) and reading it gives an
@@ -224,7 +225,7 @@ impl<'a> RepairSources<'a> {
                     })
                 }
                 Ok(Some(_)) => {}
-                // A RocketMQ broker sends its log only to its slaves.
+                // A RocketMQ broker does not support the request: it sends its log only to its slaves.
                 Ok(None)
                 | Err(PeerError::Refused {
                     code: response::REQUEST_CODE_NOT_SUPPORTED,
@@ -305,10 +306,10 @@ impl<'a> RepairSources<'a> {
         }
         // As a last resort, compare the bytes in and before the part, in the hope that one of these ranges is undamaged
         // locally.
-        let before = is_tail.then(|| part.start - HEAD_LEN..part.start);
+        let before_part = is_tail.then(|| part.start - HEAD_LEN..part.start);
         let head = head_at(part.start);
-        let rest = head.end..part.end.min(part.start + LONGEST_LOG_READ);
-        let probes = before.into_iter().chain([head, rest]).collect();
+        let after_head = head.end..part.end.min(part.start + LONGEST_LOG_READ);
+        let probes = before_part.into_iter().chain([head, after_head]).collect();
         let is_same_log = self.has_equal_range(address, probes, &remote.range).await?;
         Ok(if is_same_log { part.end } else { part.start })
     }

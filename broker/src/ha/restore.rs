@@ -3,13 +3,14 @@
 //!
 //! With `ASYNC_FLUSH`, a `SYNC_MASTER` acknowledges messages once its slaves have them, so a power cut can remove
 //! acknowledged messages from its own log. If the master just went on, the slaves would truncate their logs to match.
-//! So at first the master neither accepts messages nor replicates. Each slave that connects makes an *offer*, a
-//! `MasterLog` that describes the slave's log, and the master copies from the best one.
+//! So at first the master neither accepts messages nor replicates. Each slave that connects makes an *offer*, which
+//! describes the slave's log, and the master copies from the best one. The two swap their parts for this copy, so the
+//! slave sends a master's frames, such as `MasterLog` for its offer.
 //!
 //! With `minInSyncReplicas` above 1, the master waits until a slave of its last in-sync set connects. Otherwise it
 //! continues alone after a timeout.
 //!
-//! A master that learns from a slave that it lacks confirmed messages restarts, and then restores them in the same way.
+//! If a slave shows that the master lacks confirmed messages, the master restarts, and restores them in the same way.
 //!
 //! Broker sets with elected masters need none of this: the name servers elect a broker that lost nothing.
 
@@ -42,6 +43,7 @@ pub(crate) struct RestoreOffers {
     /// Held by the task that collects offers and then copies. Also held while this master prepares to restart because
     /// it lacks confirmed records.
     pub(super) restoring: tokio::sync::Mutex<()>,
+    /// When the wait for the first offer began.
     awaited_since: OnceLock<Instant>,
 }
 
@@ -52,10 +54,11 @@ pub(crate) struct RestoreOffers {
 /// the slave's.
 fn rank_offer(local: (&[Epoch], PhysicalOffset), slave_log: &MasterLog) -> Option<(i64, i64)> {
     let end = PhysicalOffset(slave_log.end);
+    let (_, local_end) = local;
     let extends_local_log =
-        end > local.1 && common_point(local, (&slave_log.epochs, end)) == Some(local.1);
-    let last = slave_log.epochs.iter().rfind(|epoch| epoch.start < end)?;
-    extends_local_log.then_some((last.number, slave_log.end))
+        end > local_end && common_point(local, (&slave_log.epochs, end)) == Some(local_end);
+    let last_epoch = slave_log.epochs.iter().rfind(|epoch| epoch.start < end)?;
+    extends_local_log.then_some((last_epoch.number, slave_log.end))
 }
 
 impl Replication {
@@ -154,7 +157,7 @@ impl Replication {
             &slave_log,
             INITIAL_COMPARE_LEN,
         )?;
-        let Err(ended) = CopySession::new(self, start, slave_log.end, Some(slave_log))
+        let Err(end_reason) = CopySession::new(self, start, slave_log.end, Some(slave_log))
             .run(stream)
             .await;
         // Begin an epoch even after an error: the copy has replaced the local epochs by the slave's, and new messages
@@ -164,8 +167,8 @@ impl Replication {
         let new_end = self.store.log().max_offset().get();
         self.slaves.set_end_at_start(new_end);
         // `SteppedDown` means success here: the slave has sent its whole log.
-        let CopyError::SteppedDown = ended else {
-            return Err(ended);
+        let CopyError::SteppedDown = end_reason else {
+            return Err(end_reason);
         };
         tracing::warn!(
             "a power cut or a restore of its disk had removed the log from offset {end} to {new_end}: copied it back \
@@ -224,23 +227,31 @@ mod tests {
             start: PhysicalOffset(start),
             mark: 7,
         };
-        // The power cut has removed all of epoch 2; epoch 3 began at the start after it.
+        // The power cut has removed all of epoch 2; epoch 3 began when the master started again.
         let local = [epoch(1, 0), epoch(2, 100), epoch(3, 100)];
-        let rank = |own_end, epochs: &[Epoch], end| {
+        let rank = |master_end, slave_epochs: &[Epoch], slave_end| {
             let slave_log = MasterLog {
                 first: 0,
-                end,
+                end: slave_end,
                 newest_epoch: 2,
-                epochs: epochs.to_vec(),
+                epochs: slave_epochs.to_vec(),
                 features: Default::default(),
                 journaling_role: None,
             };
-            rank_offer((&local, PhysicalOffset(own_end)), &slave_log)
+            rank_offer((&local, PhysicalOffset(master_end)), &slave_log)
         };
         assert!(rank(100, &local[..2], 130) > rank(100, &local[..1], 150));
         assert!(rank(100, &local[..2], 140) > rank(100, &local[..2], 130));
-        assert_eq!(rank(100, &local[..2], 100), None, "it has nothing more");
-        assert_eq!(rank(100, &[epoch(9, 0)], 150), None, "it is of another set");
+        assert_eq!(
+            rank(100, &local[..2], 100),
+            None,
+            "the slave has nothing more"
+        );
+        assert_eq!(
+            rank(100, &[epoch(9, 0)], 150),
+            None,
+            "the slave is of another set"
+        );
         assert_eq!(
             rank(110, &local[..2], 130),
             None,

@@ -73,7 +73,7 @@ pub(crate) enum Event {
     /// A name server has sent the committed state. The caller must first persist the epoch that `unsaved_epoch`
     /// returns.
     Committed(CommittedSetState),
-    /// The master of this epoch is to hand over, because a name server asks for it or because it is shutting down.
+    /// The master of this epoch is to hand over, at a name server's request or because the broker is shutting down.
     StepDown {
         epoch: i64,
     },
@@ -116,14 +116,14 @@ pub(super) enum Action {
     Save(AssignedRole),
     /// Become a slave without a master. This broker's former slaves are released from their leases.
     Demote,
-    /// Copy this master, and register with this `brokerId`.
+    /// Replicate from `master`, and register with `id` as this broker's `brokerId`.
     Follow {
         master: MasterAddresses,
         id: i64,
     },
     StopFollowing,
-    /// Notify the old master, which may be cut off from the name servers. If it confirms that it has stopped, call
-    /// `release_lease`.
+    /// Notify the old master, which may be cut off from the name servers. If the old master confirms that it has
+    /// stopped, call `release_lease`.
     NotifyPredecessor {
         epoch: i64,
     },
@@ -188,13 +188,14 @@ impl RoleMachine {
         lease: Duration,
         now: Duration,
     ) -> Self {
+        let (leads, term) = (false, 0);
         Self {
             uses_elections: true,
             newest_epoch,
             // Assume that a full lease was granted right before the last stop. A broker that has seen no epoch has
             // never acknowledged anything, and so has granted no lease.
             lease_ends: (newest_epoch > 0).then_some(now + lease),
-            ..Self::configured(id, false, 0)
+            ..Self::configured(id, leads, term)
         }
     }
 
@@ -305,12 +306,12 @@ impl RoleMachine {
             self.step_configured(event, now)?
         };
         assert!(self.newest_epoch >= newest_epoch, "no epoch is forgotten");
-        let has = |predicate: fn(&Action) -> bool| actions.iter().any(predicate);
+        let has_action = |predicate: fn(&Action) -> bool| actions.iter().any(predicate);
         assert_eq!(
-            has(|action| matches!(action, Action::Lead { .. })),
+            has_action(|action| matches!(action, Action::Lead { .. })),
             !was_master && self.is_master()
         );
-        assert!(has(|action| *action == Action::Demote) || !was_master || self.is_master());
+        assert!(has_action(|action| *action == Action::Demote) || !was_master || self.is_master());
         if self.uses_elections && self.is_master() {
             assert!(
                 self.elects_this_broker(&self.committed) && self.term == self.committed.epoch,
@@ -386,8 +387,8 @@ impl RoleMachine {
     /// the in-sync set. So the broker always declines if that set is larger. As the sole member it still declines once,
     /// because the election may have been decided before the loss and committed after it.
     fn is_elected_on_stale_heartbeat(&self, committed: &CommittedSetState) -> bool {
-        // A sole member need not decline epoch 1, because nothing was acknowledged before it. Nor need it decline a new
-        // generation, because an operator has then accepted a loss.
+        // A sole member need not decline epoch 1, because nothing was acknowledged before that epoch. Nor need it
+        // decline an epoch of a new generation (range of epochs), which begins when an operator accepts a loss.
         let known_epoch = self.committed.epoch;
         let is_forced = known_epoch > 0 && generation(committed.epoch) > generation(known_epoch);
         let may_predate_loss = !self.has_declined_for_loss && committed.epoch > 1 && !is_forced;
@@ -481,10 +482,10 @@ impl RoleMachine {
             (Phase::Following, Event::Promote { role, is_clean }) => {
                 self.phase = Phase::Leading;
                 self.term = role.elected_at_ms;
-                let epoch = Action::BeginEpoch(Beginning::Promotion(role.elected_at_ms));
+                let begin_epoch = Action::BeginEpoch(Beginning::Promotion(role.elected_at_ms));
                 vec![
                     Action::StopFollowing,
-                    epoch,
+                    begin_epoch,
                     Action::Save(role),
                     Action::Lead { is_clean },
                 ]
@@ -554,18 +555,18 @@ mod tests {
 
     const NOW: Duration = Duration::from_secs(100);
 
-    fn places() -> MasterAddresses {
+    fn master_addresses() -> MasterAddresses {
         MasterAddresses {
             log: "m:2".into(),
             clients: "m:1".into(),
         }
     }
 
-    fn committed(epoch: i64, version: i64, master: i64) -> Event {
+    fn committed(epoch: i64, version: i64, master_id: i64) -> Event {
         Event::Committed(CommittedSetState {
             epoch,
             version,
-            master: Some((master, places())),
+            master: Some((master_id, master_addresses())),
             in_sync: [0, 1].into(),
         })
     }
@@ -575,16 +576,17 @@ mod tests {
             elected_at_ms,
             role: BrokerRole::Slave,
             id: 1,
-            master: Some(places()),
+            master: Some(master_addresses()),
             replaced: None,
         }
     }
 
-    fn alone(epoch: i64) -> Event {
+    /// Elects broker 0 as the sole member of the in-sync set.
+    fn elected_alone(epoch: i64) -> Event {
         Event::Committed(CommittedSetState {
             epoch,
             version: epoch,
-            master: Some((0, places())),
+            master: Some((0, master_addresses())),
             in_sync: [0].into(),
         })
     }
@@ -600,16 +602,18 @@ mod tests {
     #[test]
     fn a_broker_declines_an_election_that_may_have_been_under_way_during_its_restart() {
         let mut machine = follower_after_loss();
-        machine.step(alone(3), NOW).unwrap();
+        machine.step(elected_alone(3), NOW).unwrap();
         assert_eq!((machine.phase(), machine.term()), (Phase::Following, 0));
-        machine.step(alone(4), NOW).unwrap();
+        machine.step(elected_alone(4), NOW).unwrap();
         assert_eq!(machine.phase(), Phase::Elected { is_clean: false });
     }
 
     #[test]
     fn a_broker_that_has_lost_messages_accepts_a_forced_election() {
         let mut machine = follower_after_loss();
-        machine.step(alone(next_generation(2)), NOW).unwrap();
+        machine
+            .step(elected_alone(next_generation(2)), NOW)
+            .unwrap();
         assert_eq!(machine.phase(), Phase::Elected { is_clean: false });
     }
 
@@ -617,11 +621,11 @@ mod tests {
     fn a_broker_declines_an_election_that_may_be_from_before_its_power_cut() {
         let mut machine = RoleMachine::with_elections(0, 1, LEASE, NOW);
         machine.set_intact(false);
-        for declined in [alone(2), alone(2), committed(3, 3, 0)] {
+        for declined in [elected_alone(2), elected_alone(2), committed(3, 3, 0)] {
             assert_eq!(machine.step(declined, NOW), Ok(vec![]));
             assert_eq!((machine.phase(), machine.term()), (Phase::Following, 0));
         }
-        machine.step(alone(4), NOW).unwrap();
+        machine.step(elected_alone(4), NOW).unwrap();
         assert_eq!(machine.phase(), Phase::Elected { is_clean: false });
     }
 
@@ -650,7 +654,7 @@ mod tests {
         let replaced = |epoch| Event::Replaced {
             epoch,
             id: 1,
-            master: places(),
+            master: master_addresses(),
         };
         assert!(machine.step(replaced(2), NOW).is_err());
         let actions = machine.step(replaced(3), NOW).unwrap();
@@ -659,7 +663,7 @@ mod tests {
             [
                 Action::Demote,
                 Action::Follow {
-                    master: places(),
+                    master: master_addresses(),
                     id: 1
                 }
             ]
@@ -667,7 +671,7 @@ mod tests {
         assert_eq!(
             machine.step(committed(2, 3, 0), NOW),
             Ok(vec![]),
-            "a late answer"
+            "a name server's late answer does not restore the old epoch"
         );
         assert_eq!((machine.phase(), machine.term()), (Phase::Following, 0));
     }
@@ -688,9 +692,10 @@ mod tests {
 
     #[test]
     fn a_configured_master_yields_during_a_pause_or_to_a_later_election() {
-        let mut machine = RoleMachine::configured(0, true, 7);
-        let yields = |elected, after_pause| Event::Yield {
-            role: assigned(elected),
+        let (id, leads, promoted_at_ms) = (0, true, 7);
+        let mut machine = RoleMachine::configured(id, leads, promoted_at_ms);
+        let yields = |elected_at_ms, after_pause| Event::Yield {
+            role: assigned(elected_at_ms),
             after_pause,
         };
         assert!(machine.step(yields(7, false), NOW).is_err());

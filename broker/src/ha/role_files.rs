@@ -1,5 +1,5 @@
 //! The files that persist a broker's role, its last master, and the name of its set. `config/role.properties` has the
-//! role that `mqadmin electMaster` assigned. It overrides the configured `brokerRole` and `brokerId`, until the
+//! role that `mqadmin electMaster` assigned. That role overrides the configured `brokerRole` and `brokerId`, until the
 //! configuration matches it.
 
 use std::path::{Path, PathBuf};
@@ -131,11 +131,11 @@ pub(super) fn parse_broker_role(file: &PropertiesFile) -> Option<BrokerRole> {
 
 /// Refuses a store that belongs to another broker set. Its messages would reach this set's consumers, and on a master
 /// its metadata tables would replace the slaves' tables.
-fn check_store_belongs_to_set(root: &Path, own: &str) -> Result<(), RoleError> {
+fn check_store_belongs_to_set(root: &Path, broker_name: &str) -> Result<(), RoleError> {
     let path = root.join(SET_FILE);
     match read_set_name(&path) {
-        Some(theirs) if theirs != own => {
-            let own = own.to_owned();
+        Some(theirs) if theirs != broker_name => {
+            let own = broker_name.to_owned();
             Err(RoleError::WrongBrokerSet { path, theirs, own })
         }
         _ => Ok(()),
@@ -174,8 +174,8 @@ pub(crate) struct RoleFiles {
     assigned: Mutex<Option<AssignedRole>>,
     last_master: Mutex<LastMaster>,
     master_path: PathBuf,
-    /// The file is written at most once after a start.
     set_path: PathBuf,
+    /// The file at `set_path` is written at most once after a start.
     set_name_saved: Once,
 }
 
@@ -260,10 +260,13 @@ impl RoleFiles {
         self.save(&mut self.assigned.lock(), assigned)
     }
 
-    /// Records that the old master now follows this broker. `elected` is the time of the promotion that replaced it.
-    pub(super) fn clear_replaced_master(&self, elected: i64) -> Result<(), RoleError> {
+    /// Records that the old master now follows this broker. `elected_at_ms` is the time of this broker's promotion.
+    pub(super) fn clear_replaced_master(&self, elected_at_ms: i64) -> Result<(), RoleError> {
         let mut current = self.assigned.lock();
-        match current.clone().filter(|role| role.elected_at_ms == elected) {
+        match current
+            .clone()
+            .filter(|role| role.elected_at_ms == elected_at_ms)
+        {
             Some(role) => self.save(
                 &mut current,
                 AssignedRole {
@@ -292,9 +295,9 @@ impl RoleFiles {
         Ok(())
     }
 
-    pub(crate) fn master(&self, configured: Option<String>) -> Master {
+    pub(crate) fn master(&self, configured_address: Option<String>) -> Master {
         let assigned_master = self.assigned().and_then(|assigned| assigned.master);
-        assigned_master.map_or_else(|| Master::new(configured), Master::with_addresses)
+        assigned_master.map_or_else(|| Master::new(configured_address), Master::with_addresses)
     }
 
     /// Records that the store has the messages of the broker set `name`. From now on, no broker of another set starts
@@ -354,14 +357,16 @@ impl RoleFiles {
     }
 
     fn configured_master_role_or(&self, fallback: Option<BrokerRole>) -> BrokerRole {
-        let candidates = [Some(self.configured.0), fallback];
+        let (configured_role, _) = self.configured;
+        let candidates = [Some(configured_role), fallback];
         let mut candidates = candidates.into_iter().flatten();
         let master = candidates.find(|role| *role != BrokerRole::Slave);
         master.unwrap_or(BrokerRole::AsyncMaster)
     }
 
     pub(super) fn is_electable(&self) -> bool {
-        self.configured.0 != BrokerRole::Slave
+        let (configured_role, _) = self.configured;
+        configured_role != BrokerRole::Slave
     }
 
     pub(super) fn assigned(&self) -> Option<AssignedRole> {
@@ -376,8 +381,7 @@ mod tests {
     use super::super::Role;
     use super::*;
 
-    /// As a start does.
-    fn take_up(config: &Config<BrokerConfig>) -> Result<RoleFiles, RoleError> {
+    fn open_as_at_start(config: &Config<BrokerConfig>) -> Result<RoleFiles, RoleError> {
         let files = RoleFiles::open(&config.to_arc())?;
         Role::apply_initial_role(&files, config);
         Ok(files)
@@ -397,7 +401,7 @@ mod tests {
         (config.store.broker_role, config.broker.broker_id)
     }
 
-    fn master() -> AssignedRole {
+    fn promoted_role() -> AssignedRole {
         AssignedRole {
             elected_at_ms: 7,
             role: BrokerRole::SyncMaster,
@@ -415,42 +419,49 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let slave = ["brokerRole=SLAVE", "brokerId=3"];
         let first = config(folder.path(), &slave);
-        let before = take_up(&first).unwrap();
+        let before = open_as_at_start(&first).unwrap();
         assert_eq!(before.assigned(), None);
-        before.assign(master()).unwrap();
+        before.assign(promoted_role()).unwrap();
 
         let again = config(folder.path(), &slave);
-        let after = take_up(&again).unwrap();
+        let after = open_as_at_start(&again).unwrap();
         assert_eq!(role(&again), (BrokerRole::SyncMaster, 0));
-        assert_eq!(after.assigned(), Some(master()));
+        assert_eq!(after.assigned(), Some(promoted_role()));
 
         let changed = config(folder.path(), &["brokerRole=ASYNC_MASTER"]);
-        let after = take_up(&changed).unwrap();
-        after.clear_replaced_master(7).unwrap();
-        assert_eq!(role(&changed), (BrokerRole::AsyncMaster, 0), "its own kind");
+        let after = open_as_at_start(&changed).unwrap();
+        after
+            .clear_replaced_master(promoted_role().elected_at_ms)
+            .unwrap();
+        assert_eq!(
+            role(&changed),
+            (BrokerRole::AsyncMaster, 0),
+            "the configured kind of master wins"
+        );
         let back = config(folder.path(), &slave);
-        take_up(&back).unwrap();
-        assert_eq!(role(&back), (BrokerRole::Slave, 3), "nothing was kept");
+        open_as_at_start(&back).unwrap();
+        assert_eq!(role(&back), (BrokerRole::Slave, 3), "the role file is gone");
     }
 
     #[test]
     fn a_slave_remembers_its_masters_role_across_restarts() {
         let folder = tempfile::tempdir().unwrap();
         let config = config(folder.path(), &["brokerRole=SLAVE", "brokerId=3"]);
-        let before = take_up(&config).unwrap();
+        let before = open_as_at_start(&config).unwrap();
         assert_eq!(
             before.role_as_master(),
             BrokerRole::AsyncMaster,
-            "not known"
+            "the default while no master is known"
         );
-        for assigned_master in ["SYNC_MASTER", "SLAVE", "?"] {
-            let settings = format!("brokerRole={assigned_master}\n");
+        // The last two are not roles of a master, and must be ignored.
+        for reported_role in ["SYNC_MASTER", "SLAVE", "?"] {
+            let settings = format!("brokerRole={reported_role}\n");
             before.save_last_master(
                 "m:1",
                 parse_broker_role(&PropertiesFile::parse(settings.as_bytes()).unwrap()),
             );
         }
-        let after = take_up(&config).unwrap();
+        let after = open_as_at_start(&config).unwrap();
         assert_eq!(after.role_as_master(), BrokerRole::SyncMaster);
     }
 
@@ -465,7 +476,7 @@ mod tests {
             ("elected=1\nbrokerRole=SLAVE\nbrokerId=one\n", "brokerId"),
         ] {
             std::fs::write(&path, text).unwrap();
-            let error = take_up(&config(folder.path(), &[]))
+            let error = open_as_at_start(&config(folder.path(), &[]))
                 .unwrap_err()
                 .to_string();
             assert!(

@@ -74,7 +74,9 @@ struct Link {
 struct CopyState {
     start: CopyStart,
     master_log: MasterLog,
+    /// The offset of the next byte that the master will send.
     at: i64,
+    /// The received bytes that are not appended yet, such as the start of an incomplete record.
     partial: Vec<u8>,
     /// Whether the part that both logs have was compared and found equal.
     is_compared: bool,
@@ -136,8 +138,10 @@ impl World {
             rng,
         };
         world.append();
-        let log = (PhysicalOffset(0), PhysicalOffset(RECORD_LEN as i64));
-        world.brokers[0].epochs.begin_next(Beginning::Start, log);
+        let log_range = (PhysicalOffset(0), PhysicalOffset(RECORD_LEN as i64));
+        world.brokers[0]
+            .epochs
+            .begin_next(Beginning::Start, log_range);
         world
     }
 
@@ -162,8 +166,8 @@ impl World {
             180..186 => self.connect(broker),
             186 => self.close(broker),
             187..190 => self.brokers[broker].flushed = self.brokers[broker].log.len(),
-            190 => self.stop(broker, false),
-            191 => self.stop(broker, true),
+            190 => self.stop(broker),
+            191 => self.cut_power(broker),
             192..197 => self.start(broker),
             _ => self.elect(broker),
         }
@@ -260,8 +264,8 @@ impl World {
         let link = &mut self.links[slave];
         let master = &self.brokers[self.master];
         let Some(at) = link.sent else { return };
-        let rest = &master.log[at as usize..];
-        let len = self.rng.usize(..=rest.len().min(8 * RECORD_LEN));
+        let unsent = &master.log[at as usize..];
+        let len = self.rng.usize(..=unsent.len().min(8 * RECORD_LEN));
         let data = Data {
             at,
             confirmed: master
@@ -269,7 +273,7 @@ impl World {
                 .confirmed_limit(self.min_in_sync)
                 .unwrap_or(i64::MAX),
             time: 0,
-            bytes: Bytes::copy_from_slice(&rest[..len]),
+            bytes: Bytes::copy_from_slice(&unsent[..len]),
         };
         link.sent = Some(at + len as i64);
         link.to_slave.push_back(encode_frame(&Frame::Data(data)));
@@ -302,7 +306,7 @@ impl World {
             Frame::Ack { end, .. } => {
                 assert!(
                     Some(end) <= link.sent,
-                    "seed {}: it was not sent",
+                    "seed {}: the slave acknowledges more than was sent",
                     self.seed
                 );
                 let member = Member {
@@ -372,24 +376,26 @@ impl World {
                 broker.log.truncate(point);
                 broker.flushed = broker.flushed.min(point);
                 broker.epochs.end_at(PhysicalOffset(point as i64));
-                self.stop(slave, false);
+                self.stop(slave);
                 self.start(slave);
             }
             Err(mismatch) => panic!("seed {}: {mismatch}", self.seed),
         }
     }
 
-    fn stop(&mut self, broker_index: usize, loses_power: bool) {
+    fn cut_power(&mut self, broker_index: usize) {
         let broker = &mut self.brokers[broker_index];
-        if loses_power {
-            // Keep at least one record: slaves refuse a master that lost everything until an operator steps in.
-            let min_len = broker.flushed.max(RECORD_LEN).min(broker.log.len());
-            let kept = self.rng.usize(min_len..=broker.log.len());
-            let kept = kept - kept % RECORD_LEN;
-            broker.lacks_records |= kept < broker.log.len();
-            broker.log.truncate(kept);
-        }
-        broker.is_up = false;
+        // Keep at least one record: slaves refuse a master that lost everything until an operator steps in.
+        let min_len = broker.flushed.max(RECORD_LEN).min(broker.log.len());
+        let kept = self.rng.usize(min_len..=broker.log.len());
+        let kept = kept - kept % RECORD_LEN;
+        broker.lacks_records |= kept < broker.log.len();
+        broker.log.truncate(kept);
+        self.stop(broker_index);
+    }
+
+    fn stop(&mut self, broker_index: usize) {
+        self.brokers[broker_index].is_up = false;
         if broker_index == self.master {
             self.waiting.clear();
             (0..BROKERS).for_each(|slave| self.close(slave));
@@ -417,8 +423,8 @@ impl World {
         broker.high_watermark = broker.epochs.shown.unwrap_or(end).get();
         broker.flushed = broker.log.len();
         if broker_index == self.master {
-            let log = (PhysicalOffset(0), end);
-            broker.epochs.begin_next(Beginning::Start, log);
+            let log_range = (PhysicalOffset(0), end);
+            broker.epochs.begin_next(Beginning::Start, log_range);
             broker.lacks_records = false;
             self.reset_in_sync_set();
             self.acknowledged
@@ -458,10 +464,10 @@ impl World {
         self.close(broker_index);
         self.master = broker_index;
         let broker = &mut self.brokers[broker_index];
-        let log = (PhysicalOffset(0), PhysicalOffset(broker.end()));
+        let log_range = (PhysicalOffset(0), PhysicalOffset(broker.end()));
         self.time += Duration::from_millis(1);
         let beginning = Beginning::Promotion(self.time.as_millis() as i64);
-        broker.epochs.begin_next(beginning, log);
+        broker.epochs.begin_next(beginning, log_range);
         if is_loss_allowed {
             let kept = common_prefix_len(&self.acknowledged, &broker.log);
             self.acknowledged.truncate(kept);
@@ -538,10 +544,10 @@ impl CopyState {
     ) -> Result<(), LogMismatch> {
         assert_eq!(data.at, self.at);
         let overlap = (self.start.local.end - self.at).clamp(0, data.bytes.len() as i64) as usize;
-        let (from_master, new) = data.bytes.split_at(overlap);
+        let (overlapping, new) = data.bytes.split_at(overlap);
         let at = self.at as usize;
         let local = broker.log.get(at..at + overlap).unwrap_or_default();
-        self.start.compare(self.at, local, from_master)?;
+        self.start.compare(self.at, local, overlapping)?;
         self.at += data.bytes.len() as i64;
         self.partial.extend_from_slice(new);
         if self.at < self.start.local.end {
@@ -556,8 +562,8 @@ impl CopyState {
             assert!(broker.epochs.newest_seen >= before);
             self.is_compared = true;
         }
-        let whole = self.partial.len() - self.partial.len() % RECORD_LEN;
-        broker.log.extend(self.partial.drain(..whole));
+        let whole_records_len = self.partial.len() - self.partial.len() % RECORD_LEN;
+        broker.log.extend(self.partial.drain(..whole_records_len));
         broker.high_watermark = data.confirmed.min(broker.end());
         if broker.high_watermark >= broker.end_at_start {
             broker.epochs.shown = None;

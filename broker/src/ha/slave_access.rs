@@ -11,6 +11,7 @@ pub(super) struct SlaveAccount {
     pub(super) access_key: String,
     pub(super) signed_bytes: Vec<u8>,
     pub(super) proof: Proof,
+    /// Whether the slave asks for the master's users of ACL 2.0.
     pub(super) wants_users: bool,
 }
 

@@ -11,6 +11,7 @@ use crate::log::slaves::Flow;
 
 use super::Replication;
 
+/// A slave's progress in copying its master's log.
 #[derive(Debug, Default)]
 pub(super) struct Progress(Mutex<CopyState>);
 
@@ -79,12 +80,12 @@ impl Replication {
             ));
         }
         let limit = Duration::from_millis(config.store.ha_max_time_slave_not_catchup);
-        let backlog = state.backlog_since?.elapsed();
-        (backlog > limit).then(|| {
+        let behind_for = state.backlog_since?.elapsed();
+        (behind_for > limit).then(|| {
             format!(
                 "this slave is behind its master: it has not reached the end of the log for {} s. Check its network \
                  and disk",
-                backlog.as_secs()
+                behind_for.as_secs()
             )
         })
     }
@@ -99,8 +100,8 @@ impl Replication {
         let limit = Duration::from_millis(config.store.ha_max_time_slave_not_catchup);
         let received_at = self.master.progress.0.lock().received_at;
         let is_silent = received_at.is_none_or(|at| at.elapsed() > limit);
-        // A master does not wait for a slave that has left the in-sync set because of a machine fault, even if the
-        // slave keeps up.
+        // A master does not wait for a slave that has left the in-sync set because of a machine fault, such as a
+        // slow disk, even if the slave keeps up.
         let is_excluded =
             self.machine_fault().is_some() && !self.role.in_sync().contains(&self.identity.id);
         is_silent
@@ -110,7 +111,7 @@ impl Replication {
     }
 
     /// Whether this broker has heard from its set within the duration of a lease. A slave must have heard from its
-    /// master, and a master that needs a slave must have heard from one.
+    /// master, and a master that needs a slave must have heard from a slave.
     pub(crate) fn is_in_touch(&self) -> bool {
         if !self.config.get().is_slave() {
             return !self.slaves.is_isolated();

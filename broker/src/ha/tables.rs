@@ -60,24 +60,24 @@ type TableResult<T> = Result<T, TableError>;
 
 impl Replication {
     pub(super) async fn copy_tables(self: &Arc<Self>) -> Infallible {
-        let mut failed = false;
+        let mut is_failing = false;
         loop {
             let _ = self
                 .master
                 .has_journal
                 .subscribe()
-                .wait_for(|has| *has == Some(false))
+                .wait_for(|has_journal| *has_journal == Some(false))
                 .await;
             let copied = self.copy_tables_once().await;
             match &copied {
-                Err(error) if !failed => {
+                Err(error) if !is_failing => {
                     tracing::warn!("cannot copy the master's tables: {error}");
                     may_block(|| self.add_missing_topics());
                 }
-                Ok(_) if failed => tracing::info!("the master's tables can be copied again"),
+                Ok(_) if is_failing => tracing::info!("the master's tables can be copied again"),
                 _ => {}
             }
-            failed = copied.is_err();
+            is_failing = copied.is_err();
             // If the delay and transaction offsets were skipped, this is the log offset from which they can be applied.
             let unreached_end = copied.ok().flatten();
             let topic_count = self.store.queues().topic_count();
@@ -88,7 +88,7 @@ impl Replication {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 let has_new_topic = self.store.queues().topic_count() > topic_count;
                 let has_caught_up = unreached_end.is_some_and(|end| self.log.end() >= end);
-                if failed
+                if is_failing
                     || has_new_topic
                     || has_caught_up
                     || started.elapsed() >= self.timings.table_copy
@@ -178,18 +178,22 @@ impl Replication {
                 "the address of the master, {master}, is this broker's own"
             ));
         }
-        let end = self.record_master_log_end(&master).await;
-        if let Err(emptied @ TableError::Emptied(_)) = end {
+        let end_recorded = self.record_master_log_end(&master).await;
+        if let Err(emptied @ TableError::Emptied(_)) = end_recorded {
             return Err(format!("{master}: {emptied}"));
         }
         // Wait until replication has verified that the two logs match. Nothing else proves that the peer is really this
         // slave's master, and an unrelated broker's tables must not replace the local ones.
-        let timeout = if end.is_ok() { TIMEOUT } else { Duration::ZERO };
+        let timeout = if end_recorded.is_ok() {
+            TIMEOUT
+        } else {
+            Duration::ZERO
+        };
         let compared = tokio::time::timeout(timeout, self.master.wait_until_logs_match()).await;
         if compared.is_err() {
             return Err(format!("the log of {master} is not being copied"));
         }
-        let role = self.copy_role(&master).await;
+        let role_copied = self.copy_role(&master).await;
         let (topics, groups, offsets, delays) = self.fetch_tables(&master).await;
         // Wait for the log first. The master advances a delay or transaction offset after appending the message to its
         // real topic. If this slave applied the offset without that record, and then became master, the message would
@@ -200,8 +204,8 @@ impl Replication {
         let delays = delays.and_then(|answer| self.apply_delay_offsets(&answer, has_master_log));
         // A table that fails does not keep the others from being copied.
         let copied = [
-            ("end of the log", end),
-            ("role", role),
+            ("end of the log", end_recorded),
+            ("role", role_copied),
             ("topics", topics),
             ("groups", groups),
             ("offsets", offsets),
@@ -236,8 +240,9 @@ impl Replication {
     /// This slave already has that master's whole log, so all offsets are applied.
     pub(super) async fn copy_last_tables(self: &Arc<Self>, master: &str) {
         let (topics, groups, offsets, delays) = self.fetch_tables(master).await;
-        let offsets = offsets.and_then(|answer| self.apply_offsets(&answer, true));
-        let delays = delays.and_then(|answer| self.apply_delay_offsets(&answer, true));
+        let has_master_log = true;
+        let offsets = offsets.and_then(|answer| self.apply_offsets(&answer, has_master_log));
+        let delays = delays.and_then(|answer| self.apply_delay_offsets(&answer, has_master_log));
         if let Err(error) = topics.and(groups).and(offsets).and(delays) {
             tracing::warn!(
                 "the master has stepped down, and its last changes of topics, groups and offsets were not copied: \
@@ -282,11 +287,11 @@ impl Replication {
         // Read the local range before the request: replication continues meanwhile, so a range read later could be
         // newer than the master's answer.
         let log = self.store.log();
-        let first = log.min_offset().get().max(0);
+        let local_start = log.min_offset().get().max(0);
         let local_end = log.max_offset().get();
         if let Some(end) = self.log_end_of(master).await? {
             self.master.progress.set_master_end(end);
-            if local_end > first && end <= first {
+            if local_end > local_start && end <= local_start {
                 return Err(TableError::Emptied(end));
             }
         }
@@ -306,9 +311,9 @@ impl Replication {
         // Delete queues only if the table's version has risen. A master that has lost its table counts versions from 0
         // again, and has not deleted the missing topics.
         if version.counter > local_version.counter {
-            let deleted = local_topics.iter().map(|topic| &topic.topic_name);
+            let local_names = local_topics.iter().map(|topic| &topic.topic_name);
             // No master deletes a system topic, but RocketMQ does not list the topic of half messages.
-            let deleted = deleted
+            let deleted = local_names
                 .filter(|topic| !topics.contains_key(*topic) && !name::is_system_topic(topic));
             self.delete_queues(deleted.cloned().collect(), end).await?;
         }

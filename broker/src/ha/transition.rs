@@ -20,10 +20,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use minimq_common::config::Config;
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::internal::health::Deployment;
 use minimq_protocol::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC};
 use minimq_store::internal::may_have_lost_its_end;
-use minimq_store::{QueueOffset, Refusal as Shut, StoreError};
+use minimq_store::{QueueOffset, Refusal as StoreRefusal, StoreError};
 use tokio::sync::{Notify, watch};
 
 use crate::base::{Mutex, Refusal, boot_time, in_thread, may_block};
@@ -36,6 +37,7 @@ use super::role::{Action, Event, Phase, RoleMachine};
 use super::role_files::RoleFiles;
 use super::{Replication, blocking};
 
+/// How long a new master waits for the old one's answer, and an old master for its last fsync.
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(1);
 /// The default of `haMaxTimeSlaveNotCatchup` in an elected set with no `brokerRole` configured. Such a master accepts
 /// sends even without a slave, so a lost slave should leave the in-sync set before waiting sends time out. Their
@@ -161,10 +163,10 @@ impl Role {
     /// Returns a warning if a failover may lose messages that this broker has acknowledged as master, or takes longer
     /// than its configuration suggests.
     pub(crate) fn warning(&self, config: &Config<BrokerConfig>) -> Option<&'static str> {
-        let answers_early =
+        let acknowledges_before_copying =
             self.files.is_electable() && self.files.role_as_master() == BrokerRole::AsyncMaster;
         let wants_quick = config.is_given("quickFailover") && config.get().store.quick_failover;
-        if answers_early && self.uses_elections() {
+        if acknowledges_before_copying && self.uses_elections() {
             Some(
                 "with brokerRole=ASYNC_MASTER, a failover loses the acknowledged messages that no slave has copied \
                  yet: remove that key",
@@ -256,12 +258,13 @@ impl Replication {
     /// The future must not be cancelled.
     pub(crate) async fn change_role(self: &Arc<Self>, event: Event) -> Result<(), Refusal> {
         let _one_at_a_time = self.role.transition_lock.lock().await;
+        // `Committed` brings the name servers' decision on this set.
         if let Event::Committed(committed) = &event {
             // If another broker is master, demote this one before the epoch is saved: a replaced master has to forward
             // requests even if its disk hangs or is full.
-            let replacement = self.role.machine.lock().demotion_event(committed);
-            if let Some(replacement) = replacement {
-                self.apply_event(replacement).await?;
+            let demotion = self.role.machine.lock().demotion_event(committed);
+            if let Some(demotion) = demotion {
+                self.apply_event(demotion).await?;
             }
             // A broker that has lost acknowledged records may have to decline its election, so the state machine must
             // know of any loss. A new epoch is saved first, so that the broker cannot begin it again after a restart.
@@ -269,8 +272,8 @@ impl Replication {
             let is_intact = epochs.is_none_or(|epoch_state| epoch_state.intact)
                 && self.log.unrepaired_damage().is_none();
             self.role.machine.lock().set_intact(is_intact);
-            let unsaved = self.role.machine.lock().unsaved_epoch(committed);
-            if let Some(epoch) = unsaved {
+            let unsaved_epoch = self.role.machine.lock().unsaved_epoch(committed);
+            if let Some(epoch) = unsaved_epoch {
                 let store = self.store.clone();
                 let saved = blocking(move || store.log_store().hear_of_epoch(epoch)).await;
                 saved.inspect_err(|error| {
@@ -291,6 +294,7 @@ impl Replication {
                 .step(event, boot_time())
                 .map_err(Refusal::error)?;
             for action in actions {
+                // After a drain, the state machine must be told that the drain is done.
                 next = (action == Action::Drain).then_some(Event::Drained);
                 if let Err(refusal) = self.execute_action(action).await {
                     tracing::error!(
@@ -363,7 +367,7 @@ impl Replication {
         let successor = successor.map_or("another broker".to_owned(), |address| {
             format!("the broker at {address}")
         });
-        self.store.log_store().gate().set_slave(Some(Shut {
+        self.store.log_store().gate().set_slave(Some(StoreRefusal {
             path: self.config.get().store.store_path_root_dir.clone(),
             // Clients of 0.1.1 match on the end of this message.
             reason: format!("{successor} becomes master in the place of this one"),
@@ -431,7 +435,7 @@ impl Replication {
         self.slaves.become_master(role, log_end);
         self.log.expiry_clock.on_promotion();
         self.log.standby.on_become_master();
-        apply_role(&self.config, role, 0);
+        apply_role(&self.config, role, MASTER_ID);
         // A new master must catch up with the catalog before it serves, unless an operator has promoted it and it has
         // the old master's whole log.
         self.log
@@ -439,6 +443,7 @@ impl Replication {
             .on_become_master(is_clean && !self.role.uses_elections());
         self.slaves.refresh(&self.config.get());
         self.store.reconfigure(&self.config.get().store_config());
+        // Accept writes.
         self.store.log_store().gate().set_slave(None);
         let replication = self.clone();
         // Errors are ignored here: the journal's periodic maintenance reports them and retries.
@@ -500,7 +505,7 @@ impl Replication {
         }
         // If a role transition is in progress, leave the decision to it.
         match self.role.transition_lock.try_lock() {
-            Ok(_unchanged) if !self.config.get().is_slave() => self.lead_journal(),
+            Ok(_transition_guard) if !self.config.get().is_slave() => self.lead_journal(),
             _ => Ok(()),
         }
     }
@@ -542,7 +547,8 @@ impl Replication {
         }
         if is_empty {
             // Forget which dead letters were handled. In an empty log, new dead letters reuse the offsets of old ones.
-            self.offsets.remove(HANDLED_GROUP, None);
+            let only_topic = None;
+            self.offsets.remove(HANDLED_GROUP, only_topic);
         }
         self.metadata
             .lacks_system_items
@@ -556,6 +562,7 @@ impl Replication {
     /// copied log may have no message of such a queue. New messages would then be numbered from 0, and count as already
     /// processed.
     fn continue_numbering(&self, tables: &Tables) {
+        // Delay level 1 uses queue 0, and so on. Half messages and timers have only queue 0.
         let levels = tables.delay.to_wrapper().offset_table.into_iter();
         let levels = levels.map(|(level, next)| (SCHEDULE_TOPIC, level.saturating_sub(1), next));
         let others = [

@@ -33,13 +33,13 @@ pub(crate) fn fill_oldest_message_ages(broker: &Broker, measurements: &mut [Meas
             .filter(|measurement| measurement.messages > 0),
     );
     lagging.sort_by_key(|measurement| Reverse(measurement.messages));
-    let queues: usize = lagging
+    let total_queues: usize = lagging
         .iter()
         .map(|measurement| measurement.backlogs.len())
         .sum();
     let queues_per_measurement = MAX_QUEUES_READ.div_ceil(lagging.len().max(1));
     for measurement in lagging {
-        if queues > MAX_QUEUES_READ {
+        if total_queues > MAX_QUEUES_READ {
             measurement
                 .backlogs
                 .sort_by_key(|backlog| Reverse(backlog.messages));
@@ -91,6 +91,7 @@ fn first_matching_offset(broker: &Broker, measurement: &Measurement<'_>, backlog
             queue_id,
             offset: QueueOffset(offset),
             max_count: 1,
+            // The first message is returned even if it is larger.
             max_bytes: 1,
         };
         let mut records = Vec::new();
@@ -101,8 +102,8 @@ fn first_matching_offset(broker: &Broker, measurement: &Measurement<'_>, backlog
             Blocking::Allowed,
             &mut records,
         );
-        if let Some(kept) = records.into_iter().flat_map(split_records).next() {
-            return kept.map_or(offset, |message| message.queue_offset());
+        if let Some(first_match) = records.into_iter().flat_map(split_records).next() {
+            return first_match.map_or(offset, |message| message.queue_offset());
         }
         match read.map(|result| result.next_begin_offset.get()) {
             Ok(next) if next > offset => offset = skip_dropped(next),

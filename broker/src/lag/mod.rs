@@ -82,7 +82,7 @@ impl<'g> Measurement<'g> {
                 .lag_history
                 .update(group, &topic, |series| {
                     // The history remembers the filter, so that it is still known while the group is offline.
-                    if let Some((_, subscription)) = &live_subscription {
+                    if let Some((_message_model, subscription)) = &live_subscription {
                         series.filter =
                             subscription.as_ref().and_then(|known| known.filter.clone());
                         series.active_ms = Some(sample.at_ms);
@@ -112,7 +112,8 @@ impl<'g> Measurement<'g> {
 pub(crate) fn sample_all(broker: &Broker) {
     let round_ms = broker.clock.now_ms();
     if !broker.config.get().is_slave() {
-        for group in broker.groups.snapshot().1 {
+        let (_version, groups) = broker.groups.snapshot();
+        for group in groups {
             for topic in topics_of(broker, &group.group_name) {
                 Measurement::measure_and_record(broker, &group.group_name, topic);
             }

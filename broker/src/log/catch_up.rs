@@ -99,7 +99,11 @@ impl CatalogCatchUp {
 
     /// Whether the cluster has a catalog, or had one that this set has joined.
     pub(crate) fn has_catalog(&self) -> bool {
-        self.is_announced.load(Ordering::Acquire) || self.catalog_copy.version().is_some()
+        self.is_announced.load(Ordering::Acquire) || self.has_local_copy()
+    }
+
+    fn has_local_copy(&self) -> bool {
+        self.catalog_copy.version().is_some()
     }
 
     pub(crate) fn serves(&self) -> bool {
@@ -140,9 +144,7 @@ impl CatalogCatchUp {
     /// wait. If a later answer does, the broker keeps serving.
     pub(crate) fn on_name_server_answer(&self, has_catalog: bool) {
         let is_first_answer = !self.has_name_server_answer.swap(true, Ordering::AcqRel);
-        if has_catalog
-            && !self.is_announced.swap(true, Ordering::AcqRel)
-            && self.catalog_copy.version().is_none()
+        if has_catalog && !self.is_announced.swap(true, Ordering::AcqRel) && !self.has_local_copy()
         {
             self.begin_term(is_first_answer);
         }
@@ -153,18 +155,18 @@ impl CatalogCatchUp {
         self.is_announced.store(false, Ordering::Release);
     }
 
-    /// Makes requests wait for the catalog, except in two cases. After a handover, the new master has the old master's
-    /// whole log. A broker that is `Current` without a local copy knows of no catalog.
+    /// Makes requests wait for the catalog. They need not wait after a handover, because the new master has the old
+    /// master's whole log. Nor do they wait at a broker that is `Current` without a local copy: it knows of no catalog.
     pub(crate) fn on_become_master(&self, is_handover: bool) {
         self.was_current_slave
             .store(self.is_current(), Ordering::Release);
-        self.begin_term(
-            !is_handover && (self.catalog_copy.version().is_some() || !self.is_current()),
-        );
+        let waits = !is_handover && (self.has_local_copy() || !self.is_current());
+        self.begin_term(waits);
     }
 
     pub(crate) fn on_become_slave(&self) {
-        self.begin_term(false);
+        let waits = false;
+        self.begin_term(waits);
     }
 
     /// If `waits`, requests wait until the broker has caught up. Otherwise the phase stays.

@@ -64,6 +64,7 @@ fn merge_exported_table<V: Item>(
         );
         table.replace(exported_version, items);
     } else {
+        // The table's items overwrite the exported ones of the same name.
         items.extend(current);
         table.replace(current_version, items);
     }

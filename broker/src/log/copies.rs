@@ -58,8 +58,8 @@ impl Log {
         // This flag is store-wide, but cannot affect other copies, because appending a copy requires `writer`.
         internal::set_timer_may_use_reserve(&self.store, allowance == DiskAllowance::Reserve);
         let outcomes = append(&self.store, author, copies);
-        for (copy, stored) in copies.iter().zip(&outcomes) {
-            let Ok(stored) = stored else { continue };
+        for (copy, outcome) in copies.iter().zip(&outcomes) {
+            let Ok(stored) = outcome else { continue };
             let origin = Origin::decode(copy.prepared_transaction_offset);
             writer.record_progress(
                 origin.and_then(|origin| {

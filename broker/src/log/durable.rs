@@ -75,7 +75,7 @@ impl Log {
         let wait_for_slaves = move |result: WaitOutcome| match (result, required.slave_deadline) {
             (Ok(code), Some(deadline)) => {
                 let log_for_callback = log.clone();
-                let waiter = move |in_time| {
+                let on_replicated = move |in_time| {
                     on_done(
                         &log_for_callback,
                         Ok(if in_time {
@@ -85,14 +85,14 @@ impl Log {
                         }),
                     )
                 };
-                log.slaves.wait(end, deadline, Box::new(waiter));
+                log.slaves.wait(end, deadline, Box::new(on_replicated));
             }
             (result, _) => on_done(&log, result),
         };
         if !required.needs_fsync {
             return wait_for_slaves(Ok(response::SUCCESS));
         }
-        let waiter = move |outcome: FlushOutcome| {
+        let on_flushed = move |outcome: FlushOutcome| {
             wait_for_slaves(match outcome {
                 FlushOutcome::Flushed => Ok(response::SUCCESS),
                 FlushOutcome::TimedOut => Ok(response::FLUSH_DISK_TIMEOUT),
@@ -103,7 +103,7 @@ impl Log {
             });
         };
         self.store
-            .wait_flushed(PhysicalOffset(end), Box::new(waiter));
+            .wait_flushed(PhysicalOffset(end), Box::new(on_flushed));
     }
 
     /// Turns a slave timeout into an error if a failover may lose the message. RocketMQ producers would treat the

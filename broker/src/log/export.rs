@@ -39,11 +39,11 @@ impl Log {
             exported_version: None,
         });
         loop {
-            let first = files.iter().map(|file| self.next_export(file)).min();
+            let earliest_export = files.iter().map(|file| self.next_export(file)).min();
             tokio::select! {
                 () = stopping.cancelled() => return,
                 () = settings_changed.notified() => continue,
-                () = tokio::time::sleep_until(first.unwrap_or(now)) => {}
+                () = tokio::time::sleep_until(earliest_export.unwrap_or(now)) => {}
             }
             let log = self.clone();
             let exporting = tokio::task::spawn_blocking(move || {
@@ -94,8 +94,8 @@ impl Log {
 
     /// Writes a file, and returns whether that succeeded. A failure is logged.
     fn export(&self, name: &'static str) -> bool {
-        // With a gap in the journal, the tables may be incomplete, so keep the earlier exports. A repair of the journal
-        // needs them.
+        // With a gap in the journal, the tables may be incomplete, so keep the earlier exports, which a repair of the
+        // journal needs.
         if self.journal.gap().is_some() {
             return false;
         }

@@ -1,4 +1,5 @@
-//! Imports the foreign JSON files in `config/` (see `exports`) into the tables at startup.
+//! Imports the *foreign* JSON files in `config/` into the tables at startup. A file is foreign if it is not this
+//! broker's own export, as determined by the checksum file (see `exports`).
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -116,14 +117,14 @@ fn accept_or_quarantine(name: &str, path: &Path, log: &StoreLog, config: &Broker
     let Some(reason) = validation_error(name, path)
         .or_else(|| reason_to_refuse_edits(log, config).map(str::to_owned))
     else {
-        let unless = if config.store.enable_controller_mode {
+        let caveat = if config.store.enable_controller_mode {
             ", unless this broker becomes a slave"
         } else {
             ""
         };
         tracing::warn!(
             path = %path.display(),
-            "the file is not as this broker exported it: its content replaces the table{unless}"
+            "the file is not as this broker exported it: its content replaces the table{caveat}"
         );
         return true;
     };

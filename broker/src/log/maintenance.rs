@@ -34,8 +34,8 @@ impl Log {
                 refusal.remark
             )
         });
-        let before = std::mem::replace(&mut *self.tick_error.lock(), problem.clone());
-        if let Some(problem) = problem.filter(|_| before.is_none()) {
+        let previous_problem = std::mem::replace(&mut *self.tick_error.lock(), problem.clone());
+        if let Some(problem) = problem.filter(|_| previous_problem.is_none()) {
             tracing::error!("{problem}");
         }
     }
@@ -54,14 +54,14 @@ impl Log {
     /// waiting message needs.
     ///
     /// - `reserve` is called with the maximum size of the next snapshot, to reserve disk space for it.
-    /// - `others_keep_from` is called with the offset up to which the log is flushed and replicated. It returns the
+    /// - `oldest_waiting` is called with the offset up to which the log is flushed and replicated. It returns the
     ///   offset of the oldest waiting message that must be kept.
     ///
     /// Does nothing if another thread holds the journal's lock.
     pub(crate) fn advance_retention(
         &self,
         reserve: impl FnOnce(i64),
-        others_keep_from: impl FnOnce(i64) -> i64,
+        oldest_waiting: impl FnOnce(i64) -> i64,
     ) {
         let log = self.store.log();
         self.journal.try_with_retention_needs(|needs| {
@@ -80,7 +80,7 @@ impl Log {
             }
             if let Some(from) = snapshot_from {
                 let from = from
-                    .min(others_keep_from(durable_end))
+                    .min(oldest_waiting(durable_end))
                     .min(self.archive_from.load(Ordering::Acquire));
                 self.store.cleaner().keep_from(Some(PhysicalOffset(from)));
             }
@@ -108,10 +108,10 @@ impl Log {
                 // slave has work if the journal's queue has unread records, or if the next tick would mark it as caught
                 // up (see `freshness`).
                 let dispatched = self.store.dispatcher().position().get();
-                let queue = self.store.queues().get(JOURNAL_TOPIC, 0);
+                let journal_queue = self.store.queues().get(JOURNAL_TOPIC, 0);
                 is_from_log && exports_are_uncovered
                     || !self.config.get().is_slave()
-                    || queue.is_some_and(|queue| queue.physical_end() > read_to)
+                    || journal_queue.is_some_and(|queue| queue.physical_end() > read_to)
                     || self.freshness.lock().catches_up_at(dispatched)
             }
         }
@@ -122,14 +122,14 @@ impl Log {
             // The first snapshot is due once there is a message or any metadata. A broker that was never used writes
             // nothing, so that it can still become the slave of any master.
             let tables = self.tables();
-            let counters = (
+            let change_counts = (
                 tables.topics.version().counter,
                 tables.groups.version().counter,
             );
-            return self.end() > 0 || counters != (0, 0) || !tables.offsets.is_empty();
+            return self.end() > 0 || change_counts != (0, 0) || !tables.offsets.is_empty();
         }
         // Write a new snapshot if the current one lies in log files that this broker or a slave wants to delete. If
-        // only the archive or a delayed message keeps those files, a new snapshot would free nothing.
+        // only the archive or a waiting message keeps those files, a new snapshot would free nothing.
         let blocks_retention = self
             .local_deletion_offset()
             .max(self.slave_deletion_offset())
@@ -165,7 +165,7 @@ impl Log {
             return Ok(());
         };
         // Return a failure of the snapshot only at the end, so that the buffered offsets are written anyway.
-        let snapshot = if is_due {
+        let snapshot_result = if is_due {
             self.write_snapshot()
         } else {
             Ok(())
@@ -176,7 +176,7 @@ impl Log {
             writer.ensure_initial_snapshot()?;
         }
         write_more(&mut writer)?;
-        writer.write_buffered().and(snapshot)
+        writer.write_buffered().and(snapshot_result)
     }
 
     fn write_snapshot(&self) -> Result<(), Refusal> {

@@ -53,7 +53,7 @@ pub(crate) struct Log {
     pub(crate) journal: Journal<StoreLog>,
     pub(crate) catch_up: CatalogCatchUp,
     pub(crate) expiry_clock: Arc<ExpiryClock>,
-    /// When a backup of this log last succeeded, in ms since 1970. It is 0 if none has since the start.
+    /// When a backup of this log last succeeded, in ms since 1970. It is 0 if none has since the broker started.
     pub(crate) last_backup_ms: AtomicI64,
     pub(crate) standby: standby::StandbyWatch,
     freshness: Mutex<Freshness>,
@@ -163,7 +163,7 @@ impl Log {
     }
 
     /// Whether this master may have lost the end of its log in a power cut, and has to copy that end back from its
-    /// slaves before it admits them.
+    /// slaves before they may replicate from it.
     pub(crate) fn must_restore(&self) -> bool {
         slaves::must_restore(&self.config.get(), &self.store)
     }

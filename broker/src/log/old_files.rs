@@ -21,7 +21,7 @@ pub(super) struct DeletionRequest {
 }
 
 impl Log {
-    /// The offset below which this broker's retention wants to delete the log. `None` if nothing is left below it.
+    /// The offset below which this broker's retention wants to delete the log. `None` if that part is gone.
     pub(crate) fn local_deletion_offset(&self) -> Option<i64> {
         let below = self.store.cleaner().wants_to_delete().get();
         self.has_log_below(below).then_some(below)

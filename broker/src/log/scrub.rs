@@ -70,8 +70,8 @@ impl Scrub {
         stopping: &CancellationToken,
     ) -> Result<(), JoinError> {
         let (faults_before, mut last_error) = (fault_count(store), None);
-        let shared = store.clone();
-        let mut pass = in_thread(move || ScrubPass::begin(&shared)).await?;
+        let store_for_thread = store.clone();
+        let mut pass = in_thread(move || ScrubPass::begin(&store_for_thread)).await?;
         // Bytes that were checked, and for which the pass has yet to sleep.
         let mut debt_bytes = 0;
         while !pass.is_finished() && !stopping.is_cancelled() {
@@ -79,19 +79,20 @@ impl Scrub {
             if rate == 0 {
                 stopping.run_until_cancelled(sleep(IDLE_INTERVAL)).await;
             } else if debt_bytes > 0 {
-                // At most a second, so that a new rate applies soon.
+                // Sleep for at most a second, so that a new rate applies soon.
+                let repaid_bytes = rate.min(debt_bytes);
                 stopping
-                    .run_until_cancelled(sleep(time_for(rate.min(debt_bytes), rate)))
+                    .run_until_cancelled(sleep(time_for(repaid_bytes, rate)))
                     .await;
-                debt_bytes -= rate.min(debt_bytes);
+                debt_bytes -= repaid_bytes;
             } else {
                 let (store, bytes) = (store.clone(), rate.min(STEP_BYTES));
-                let outcome;
-                (outcome, pass) =
+                let checked_bytes;
+                (checked_bytes, pass) =
                     in_new_thread(move || (pass.advance(&store, bytes), pass)).await?;
                 self.remaining_bytes
                     .store(pass.remaining_bytes(), Ordering::Relaxed);
-                debt_bytes = outcome.unwrap_or_else(|error| {
+                debt_bytes = checked_bytes.unwrap_or_else(|error| {
                     tracing::error!(%error, "the scrub cannot check or correct a part of the store");
                     last_error = Some(error.to_string());
                     self.error.lock().clone_from(&last_error);

@@ -101,12 +101,12 @@ impl Metadata {
         &self,
         group: &SubscriptionGroupConfig,
     ) -> Option<TopicConfig> {
-        let known = self.topics.get(&name::retry_topic(&group.group_name))?;
+        let current = self.topics.get(&name::retry_topic(&group.group_name))?;
         let queues = group.retry_queue_nums;
-        (known.read_queue_nums.min(known.write_queue_nums) < queues).then(|| TopicConfig {
-            read_queue_nums: known.read_queue_nums.max(queues),
-            write_queue_nums: known.write_queue_nums.max(queues),
-            ..(*known).clone()
+        (current.read_queue_nums.min(current.write_queue_nums) < queues).then(|| TopicConfig {
+            read_queue_nums: current.read_queue_nums.max(queues),
+            write_queue_nums: current.write_queue_nums.max(queues),
+            ..(*current).clone()
         })
     }
 

@@ -74,9 +74,8 @@ impl Metadata {
 
     /// Refuses a configuration under which some topic's retention could not be met.
     pub(crate) fn check_reserve_times(&self, config: &BrokerConfig) -> Result<(), String> {
-        self.topics
-            .entries()
-            .1
+        let (_version, topics) = self.topics.entries();
+        topics
             .values()
             .try_for_each(|topic| self.check_reserve_time(config, topic))
     }

@@ -49,8 +49,9 @@ impl Metadata {
             return self.add_topic(topic);
         }
         if requested.topic.starts_with(name::RETRY_PREFIX) {
+            let queues = 1;
             let flag = retry_topic_flag(requested.unit_mode);
-            return self.topic_or_create(requested.topic, 1, perm::READ | perm::WRITE, flag);
+            return self.topic_or_create(requested.topic, queues, perm::READ | perm::WRITE, flag);
         }
         let remark = format!(
             "topic[{}] not exist, apply first please!\nSee http://rocketmq.apache.org/docs/faq/ for further details.",
@@ -111,8 +112,9 @@ impl Metadata {
     pub(super) fn add_topic(&self, topic: TopicConfig) -> Result<Arc<TopicConfig>, Refusal> {
         self.log.refuse_on_slave()?;
         let mut writer = self.log.writer()?;
-        if let Some(known) = self.topics.get(&topic.topic_name) {
-            return Ok(known);
+        // Another request may have created the topic while this one waited for the writer.
+        if let Some(existing) = self.topics.get(&topic.topic_name) {
+            return Ok(existing);
         }
         let full_topic = self.apply_catalog_entry(topic.into())?;
         self.check_room_for_topics(1)?;
@@ -147,7 +149,7 @@ impl Metadata {
     }
 
     /// Increases the version of the topic table, so that name servers take all topics from the next registration
-    /// although none has changed.
+    /// although no topic has changed.
     pub(crate) fn force_topic_registration(&self) -> Result<(), Refusal> {
         let written = self.log.journal.writer().and_then(|mut writer| {
             writer.write([Change::TopicsVersion(

@@ -28,7 +28,7 @@ impl Metadata {
     ///
     /// The slaves of some masters, such as Apache RocketMQ's, copy the topics only periodically, and not through the
     /// commit log. A promoted slave may thus have a message but not its topic, and consumers would never find the
-    /// message. This affects only messages below `inherited_end`.
+    /// message. This affects only messages below `inherited_end`, the end of the log when this broker took over.
     pub(crate) fn recreate_topic_lost_in_failover(
         &self,
         message: &MessageView,
@@ -90,7 +90,7 @@ mod tests {
             [0, 3, 4, 7].map(|requested_queue| queue(4, 8, requested_queue)),
             [0, 3, 0, 3]
         );
-        // Half way to two queues.
+        // The topic is shrinking from four queues to two, so queue 3 is still read.
         assert_eq!(
             [1, 3, 5].map(|requested_queue| queue(4, 2, requested_queue)),
             [1, 3, 1]
@@ -99,6 +99,10 @@ mod tests {
             [1, 9].map(|requested_queue| queue(4, 0, requested_queue)),
             [1, 1]
         );
-        assert_eq!(queue(0, 4, 2), 2, "none is read");
+        assert_eq!(
+            queue(0, 4, 2),
+            2,
+            "without read queues, the requested queue stays"
+        );
     }
 }

@@ -68,18 +68,19 @@ impl Registration {
         self.changed.notify_one();
     }
 
-    pub(crate) fn record_result(&self, server: &str, refusal: Option<String>) {
-        self.last_errors.lock().insert(server.to_owned(), refusal);
+    pub(crate) fn record_result(&self, server: &str, error: Option<String>) {
+        self.last_errors.lock().insert(server.to_owned(), error);
     }
 
     /// Why this broker is registered with none of `servers`. `None` if any has accepted it, or the list is empty.
     pub(crate) fn problem(&self, servers: &[String]) -> Option<String> {
-        let refusals = self.last_errors.lock();
-        let why = |server: &String| match refusals.get(server) {
-            Some(refusal) => Some(format!("{server}: {}", refusal.as_ref()?)),
+        let last_errors = self.last_errors.lock();
+        // `None` for a server that has accepted the registration, which makes the whole result `None`.
+        let reason_of = |server: &String| match last_errors.get(server) {
+            Some(error) => Some(format!("{server}: {}", error.as_ref()?)),
             None => Some(format!("{server}: it has not answered yet")),
         };
-        let reasons = servers.iter().map(why).collect::<Option<Vec<_>>>()?;
+        let reasons = servers.iter().map(reason_of).collect::<Option<Vec<_>>>()?;
         (!reasons.is_empty()).then(|| {
             format!(
                 "no name server has this broker in its routes ({})",

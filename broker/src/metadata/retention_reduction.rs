@@ -3,7 +3,7 @@
 //! settings need an admin anyway.
 //!
 //! To shorten the retention of an archived topic, a request must lower both the configured and the recorded retention.
-//! It first computes its reductions, while the old values still apply, and then writes the new values.
+//! The request first computes its reductions, while the old values still apply, and then writes the new values.
 
 use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_common::config::{Reading, Section};
@@ -49,7 +49,7 @@ pub(crate) fn changes_retention(changes: &Attributes) -> bool {
     changes
         .keys()
         // Each key starts with `+` (set) or `-` (remove).
-        .any(|signed| signed.get(1..) == Some(RESERVE_TIME.key))
+        .any(|key| key.get(1..) == Some(RESERVE_TIME.key))
 }
 
 impl Metadata {
@@ -119,12 +119,8 @@ impl Metadata {
             };
             self.retention_reduction(&topic, hours)
         };
-        self.topics
-            .entries()
-            .1
-            .into_iter()
-            .filter_map(reduction_of)
-            .collect()
+        let (_version, topics) = self.topics.entries();
+        topics.into_iter().filter_map(reduction_of).collect()
     }
 
     /// Runs `update`, which changes broker settings, and writes the resulting reductions to the archive table.

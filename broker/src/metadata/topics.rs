@@ -65,8 +65,8 @@ impl Metadata {
         Ok(())
     }
 
-    /// Replaces a topic's attributes with those of `requested` that this broker supports, even if it returns an error.
-    /// The error names an unsupported attribute.
+    /// Replaces a topic's attributes with those of `requested` that this broker supports. If any is unsupported, the
+    /// others are still set, and the error names one that was left out.
     pub(crate) fn set_supported_attributes(
         &self,
         topic: &mut FullTopic,
@@ -101,12 +101,12 @@ impl Metadata {
         let mut retention_reductions = Vec::new();
         let mut archive_changes = Vec::new();
         for topic in &mut topics {
-            let known = self
+            let current_extras = self
                 .topics
                 .entry(&topic.topic_name)
                 .map(|known| known.extras);
             let changes = topic.extras.attributes.take().unwrap_or_default();
-            topic.extras = known.unwrap_or_default();
+            topic.extras = current_extras.unwrap_or_default();
             change_attributes(topic, &changes)?;
             if changes_retention(&changes) {
                 if let Some(reduction) = self.retention_reduction_of(topic) {

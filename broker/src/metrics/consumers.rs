@@ -38,6 +38,7 @@ impl QueueProgress {
             .map_or(pull_mode_lag, |(in_flight, waiting)| in_flight + waiting)
     }
 
+    /// The number of messages that have yet to be handed to a consumer.
     fn ready(&self) -> i64 {
         self.in_flight_and_waiting.map_or(
             (self.max_offset - self.pull_offset).max(0),
@@ -94,7 +95,8 @@ fn topic_group_pairs(broker: &Broker) -> BTreeSet<(String, String)> {
         let topics = broker.clients.topics_of(&group).into_iter();
         pairs.extend(topics.map(|topic| (topic, group.clone())));
     }
-    for group in broker.groups.snapshot().1 {
+    let (_version, groups) = broker.groups.snapshot();
+    for group in groups {
         let retry_topic = broker.receives.unfinished_retry_topic(&group.group_name);
         pairs.extend(retry_topic.map(|topic| (topic, group.group_name.clone())));
     }
@@ -112,19 +114,19 @@ fn progress_by_queue(
     let reader = broker.store.reader();
     let progress_of = |queue_id| {
         let max_offset = reader.max_offset(topic, queue_id).get().max(0);
-        let known = broker.positions.known_position(group, topic, queue_id);
-        let consumer_offset = known.unwrap_or_else(|| {
+        let known_offset = broker.positions.known_position(group, topic, queue_id);
+        let consumer_offset = known_offset.unwrap_or_else(|| {
             if within_budget {
                 broker.positions.start_offset(group, topic, queue_id)
             } else {
                 max_offset
             }
         });
-        let received = broker.positions.receive_stats(group, topic, queue_id);
+        let receive_stats = broker.positions.receive_stats(group, topic, queue_id);
         QueueProgress {
             queue_id,
             consumer_offset,
-            pull_offset: received.as_ref().map_or_else(
+            pull_offset: receive_stats.as_ref().map_or_else(
                 || {
                     broker
                         .positions
@@ -132,7 +134,7 @@ fn progress_by_queue(
                 },
                 |stats| stats.cursor,
             ),
-            in_flight_and_waiting: received.map(|stats| (stats.in_flight, stats.waiting)),
+            in_flight_and_waiting: receive_stats.map(|stats| (stats.in_flight, stats.waiting)),
             max_offset,
         }
     };
@@ -157,9 +159,13 @@ fn message_ages_ms(broker: &Broker, topic: &str, queues: &[QueueProgress]) -> (i
         oldest_age_ms(
             broker,
             topic,
-            lagging.map(|p| (p.queue_id, p.consumer_offset)),
+            lagging.map(|queue| (queue.queue_id, queue.consumer_offset)),
         ),
-        oldest_age_ms(broker, topic, ready.map(|p| (p.queue_id, p.pull_offset))),
+        oldest_age_ms(
+            broker,
+            topic,
+            ready.map(|queue| (queue.queue_id, queue.pull_offset)),
+        ),
     )
 }
 
@@ -214,7 +220,7 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
         (
             "rocketmq_consumer_lag_latency_milliseconds",
             "How long the oldest of them waits",
-            |progress| Some(progress.ages_ms?.0),
+            |progress| progress.ages_ms.map(|(unconsumed_ms, _)| unconsumed_ms),
         ),
         (
             "rocketmq_consumer_inflight_messages",
@@ -224,7 +230,7 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
         (
             "rocketmq_consumer_queueing_latency_milliseconds",
             "How long the oldest message waits that a group has not pulled",
-            |progress| Some(progress.ages_ms?.1),
+            |progress| progress.ages_ms.map(|(_, unpulled_ms)| unpulled_ms),
         ),
         (
             "rocketmq_consumer_ready_messages",

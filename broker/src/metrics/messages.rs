@@ -73,8 +73,8 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
     )?;
     // Prometheus sees no increase if a series first appears with the value 1. So start with 0 for every `topic@group`
     // that has had deliveries, to make its first dead letter visible.
-    let consuming = broker.stats.sums(Kind::GroupGetNums).into_iter();
-    let mut dead_letter_counts: BTreeMap<_, _> = consuming
+    let deliveries = broker.stats.sums(Kind::GroupGetNums).into_iter();
+    let mut dead_letter_counts: BTreeMap<_, _> = deliveries
         .filter(|(key, _)| !is_retry_or_dlq_topic(key))
         .map(|(key, _)| (key, 0))
         .collect();
@@ -85,6 +85,7 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
     Ok(())
 }
 
+/// `key` has the form `topic@group`.
 fn labels_of(key: &str) -> [(&str, &str); 3] {
     let (topic, group) = key.split_once('@').unwrap_or((key, ""));
     [
@@ -168,11 +169,11 @@ pub(super) fn write_transaction_metrics(broker: &Broker, series: &mut Series<'_>
     for (topic, stats) in &topics {
         let bounds = FINISH_ENDS_S.map(|end| end as f64).into_iter();
         let bounds = bounds.chain([f64::INFINITY]);
-        let times = Histogram {
+        let commit_latencies = Histogram {
             sum: stats.seconds.load(Ordering::Relaxed) as f64,
             classes: bounds.zip(commits_by_latency_bucket(stats)).collect(),
         };
-        family.add([("topic", topic)], times)?;
+        family.add([("topic", topic)], commit_latencies)?;
     }
     Ok(())
 }

@@ -37,7 +37,7 @@ fn labels(quota: &QuotaUsage) -> [(&str, &str); 3] {
 }
 
 pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
-    let quotas = broker.quotas.usage(|_, _| true);
+    let quotas = broker.quotas.usage(|_owner_kind, _owner_name| true);
     for (name, help, value) in COUNTERS {
         let mut family = series.family(name, help)?;
         for quota in &quotas {

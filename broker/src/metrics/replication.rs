@@ -40,6 +40,6 @@ pub(super) fn write_metrics(broker: &Broker, series: &mut Series<'_>) -> fmt::Re
         *lag_bytes = slave.diff.max(*lag_bytes);
     }
     let mut family = series.family(LAG_METRIC, LAG_HELP)?;
-    let mut all = lag_by_host.into_iter();
-    all.try_for_each(|(host, lag_bytes)| family.add([("slave", host)], lag_bytes))
+    let mut lags = lag_by_host.into_iter();
+    lags.try_for_each(|(host, lag_bytes)| family.add([("slave", host)], lag_bytes))
 }

@@ -85,7 +85,8 @@ mod tests {
             &minimq_testkit::ports::free(1).to_string(),
         );
         let config: Config<BrokerConfig> = Config::load(&sources).unwrap();
-        // No other task runs in between, because the runtime has one thread.
+        // Dropping the first endpoint must free the port by itself: the runtime has one thread, so no other task runs
+        // before the second start.
         for _ in 0..2 {
             assert!(
                 start_monitoring(&config.to_arc(), Arc::default())
@@ -101,8 +102,8 @@ mod tests {
         sources.set_key("metricsExporterType", "PROM");
         sources.set_key("metricsPromExporterPort", "0");
         let config: Config<BrokerConfig> = Config::load(&sources).unwrap();
-        let starting = Arc::new(StartupStatus::default());
-        let monitoring = start_monitoring(&config.to_arc(), starting.clone())
+        let status = Arc::new(StartupStatus::default());
+        let monitoring = start_monitoring(&config.to_arc(), status.clone())
             .unwrap()
             .unwrap();
         let ask = |page: &str| {
@@ -115,7 +116,7 @@ mod tests {
         let answer = ask("/readyz");
         assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
         assert!(answer.ends_with("the broker is starting\n"), "{answer}");
-        starting.set_progress(RecoveryProgress {
+        status.set_progress(RecoveryProgress {
             scanned: 40,
             total: 100,
             records: 1,
@@ -125,11 +126,11 @@ mod tests {
         assert!(answer.contains("40 % of 100 bytes"), "{answer}");
         let answer = ask("/metrics");
         for (name, value) in [("scanned", 40), ("total", 100)] {
-            let is_told = answer.lines().any(|line| {
+            let has_metric = answer.lines().any(|line| {
                 line.starts_with(&format!("minimq_recovery_{name}_bytes{{"))
                     && line.ends_with(&format!(" {value}"))
             });
-            assert!(is_told, "{name}: {answer}");
+            assert!(has_metric, "{name}: {answer}");
         }
     }
 }

@@ -82,19 +82,20 @@ fn write_disk_space(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
         config.store_path_root_dir.join("consumequeue"),
         config.store_path_root_dir,
     ]);
+    // Keep only the first folder on each disk.
     let mut devices = HashSet::new();
     folders.retain(|folder| {
         folder
             .metadata()
             .map_or(true, |status| devices.insert(status.dev()))
     });
-    let space = |folder: PathBuf| {
+    let space_and_path = |folder: PathBuf| {
         Some((
             broker.store.log_store().disk().space(&folder).ok()?,
             folder.display().to_string(),
         ))
     };
-    let disks: Vec<_> = folders.into_iter().filter_map(space).collect();
+    let disks: Vec<_> = folders.into_iter().filter_map(space_and_path).collect();
     type SpaceGetter = fn(&Space) -> u64;
     let gauges: [(&str, &str, SpaceGetter); 2] = [
         (
@@ -108,10 +109,10 @@ fn write_disk_space(broker: &Broker, series: &mut Series<'_>) -> fmt::Result {
             |space| space.usable,
         ),
     ];
-    for (name, help, bytes) in gauges {
+    for (name, help, bytes_of) in gauges {
         let mut family = series.family(name, help)?;
         for (index, (space, path)) in disks.iter().enumerate() {
-            let bytes = i64::try_from(bytes(space)).unwrap_or(i64::MAX);
+            let bytes = i64::try_from(bytes_of(space)).unwrap_or(i64::MAX);
             match index {
                 0 => family.add(STORAGE_LABELS, bytes)?,
                 _ => family.add(

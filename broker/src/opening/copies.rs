@@ -24,8 +24,8 @@ use super::{Opened, Opener};
 
 impl Opener<'_> {
     /// Fetches any intact records that another member has after the end of the local log, within the same log file.
-    /// This is needed because recovery cannot always tell whether a crash has lost acknowledged records there. It does
-    /// not wait for absent members, because any killed process can leave this doubt.
+    /// This is needed because recovery cannot always tell whether a crash has lost acknowledged records there. The
+    /// fetch does not wait for absent members, because any killed process can leave this doubt.
     pub(super) fn patch_for_suspect_tail(&self, store: &Store) -> Option<Patch> {
         let DoubtfulEnd { at, epoch } = DoubtfulEnd::of(store, self.store_config.role)?;
         let log = store.log();
@@ -50,7 +50,7 @@ impl Opener<'_> {
     /// journal record may point to another damaged one.
     pub(super) fn repair_from_members(&mut self, mut opened: Opened) -> Result<Opened, StartError> {
         loop {
-            let gaps = opened.journal.gaps();
+            let gaps_before = opened.journal.gaps();
             let mut patches = self.patches_for_log(&opened)?;
             let mut ranges_to_patch = opened.damaged_ranges().undecided();
             ranges_to_patch.retain(|part| {
@@ -67,7 +67,7 @@ impl Opener<'_> {
             }
             opened = self.reopen_with(opened, &patches)?;
             // Stop if the patches have not changed the gaps, or this would loop forever.
-            if is_for_journal && opened.journal.gaps() == gaps {
+            if is_for_journal && opened.journal.gaps() == gaps_before {
                 return Ok(opened);
             }
             let mut still_damaged = opened.damaged_ranges().undecided();
@@ -100,12 +100,12 @@ impl Opener<'_> {
             .retain(|part| part.state != DamageState::LostEnd || !self.replication_restores_tail());
         let mut members = LazyCell::new(|| self.repair_sources(&opened.store));
         let mut patches = Vec::new();
-        let mut copied = 0;
+        let mut copied_bytes = 0;
         for part in parts {
             match Handle::current().block_on(members.decide(&part)) {
                 RepairAction::Copy(copy) => {
                     tracing::warn!("{copy}");
-                    copied += copy.patch.bytes.len() as i64;
+                    copied_bytes += copy.patch.bytes.len() as i64;
                     patches.push(copy.patch);
                 }
                 RepairAction::GiveUp if self.store_config.role == StoreRole::Master => {
@@ -114,7 +114,7 @@ impl Opener<'_> {
                 // Left undecided: the running broker keeps asking the other members.
                 RepairAction::GiveUp | RepairAction::Wait(_) => {}
             }
-            if copied >= MAX_REPAIR_LEN {
+            if copied_bytes >= MAX_REPAIR_LEN {
                 break;
             }
         }
@@ -157,6 +157,7 @@ impl Opener<'_> {
     /// copied again at each start.
     fn sources_for_lost_tail<'s>(&'s self, store: &'s Store) -> RepairSources<'s> {
         let mut members = self.repair_sources(store);
+        // `epoch` is the epoch that contains the first byte after the log's end. 0 would mean that there is none.
         if self.store_config.role == StoreRole::Slave
             && let Some(epochs) = store.log_store().epochs()
             && let epoch @ 1.. = epochs.last_epoch(store.log().max_offset().plus(1))

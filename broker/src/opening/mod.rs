@@ -61,8 +61,8 @@ impl Opener<'_> {
         let gaps = opened.journal.gaps();
         let may_become_slave = config.is_slave() || config.store.enable_controller_mode;
         // While a damaged range awaits a copy, this broker must not be master: new messages would take the queue
-        // offsets of the missing ones. If the journal has gaps that no operator has accepted, they are reported below
-        // instead, because that error is more helpful.
+        // offsets of the missing ones. If the journal has gaps that no operator has accepted, the gaps are reported
+        // below instead, because their error is more helpful.
         if let Some(damaged_range) = opened.damaged_ranges().first_unrepaired()
             && (gaps.is_empty() || journal.log().are_accepted(&gaps))
         {
@@ -109,8 +109,10 @@ impl Opener<'_> {
 
     fn repair_sources<'s>(&'s self, store: &'s Store) -> RepairSources<'s> {
         let last_master = RoleFiles::last_master_in(&self.config.store.store_path_root_dir);
-        let members = RepairSources::find(self.config, self.peers, store, None, last_master);
-        Handle::current().block_on(members)
+        let local_address = None;
+        let finding =
+            RepairSources::find(self.config, self.peers, store, local_address, last_master);
+        Handle::current().block_on(finding)
     }
 
     fn reopen_with(&mut self, opened: Opened, patches: &[Patch]) -> Result<Opened, StartError> {

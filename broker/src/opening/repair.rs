@@ -1,5 +1,5 @@
 //! Implements `mqbroker --repair-journal`. Gaps that no other broker can fill are recorded as accepted, so that the
-//! next start rebuilds topics, groups and offsets without them. Nothing is appended to the log, since only a master may
+//! next start rebuilds topics, groups and offsets despite them. Nothing is appended to the log, since only a master may
 //! do that.
 
 use minimq_store::internal::DamageState;
@@ -50,7 +50,7 @@ pub(crate) fn repair_in(
     };
     let opened = opener.open_and_repair()?;
     let gaps = opened.journal.gaps();
-    let lines = if gaps.is_empty()
+    let report = if gaps.is_empty()
         && let Some(damaged_range) = opened.damaged_ranges().first_unrepaired()
     {
         Ok(vec![format!(
@@ -93,5 +93,5 @@ pub(crate) fn repair_in(
         Ok(lines)
     };
     opened.close()?;
-    lines
+    report
 }

@@ -39,7 +39,7 @@ pub(super) fn extend_archived_ranges(config: &BrokerConfig, store: &Store, table
             let first_unlisted = listed
                 .end
                 .max(tables.low_watermarks.first_queue_offset(&topic, id));
-            // Some messages before the start of the local queue are neither listed nor known to be lost.
+            // Extend the range if some messages before the local queue's start are neither listed nor known to be lost.
             if archived_topic.losses.skip_lost(id, first_unlisted) < queue.min_offset() {
                 extended_ranges.push((id, listed.start..queue.min_offset()));
             }

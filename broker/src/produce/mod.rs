@@ -90,7 +90,8 @@ impl Sends {
         let mut half_messages = Vec::new();
         for (_, plan) in plans {
             if plan.dedup_window_ms.is_some() && plan.topic == TRANS_HALF_TOPIC {
-                half_messages.push((windows_ms.len(), plan.header.topic));
+                let message_index = windows_ms.len();
+                half_messages.push((message_index, plan.header.topic));
             }
             windows_ms.extend(std::iter::repeat_n(plan.dedup_window_ms, plan.count));
         }
@@ -107,12 +108,13 @@ impl Sends {
     /// the background. If that room runs out, this waits up to `ROOM_TIMEOUT` for more, and appends the rest.
     async fn append_all(&self, messages: &[AppendMessage<'_>], outcomes: &mut Vec<AppendOutcome>) {
         loop {
-            let rest = messages.get(outcomes.len()..).unwrap_or_default();
-            if rest.is_empty() {
+            let remaining = messages.get(outcomes.len()..).unwrap_or_default();
+            if remaining.is_empty() {
                 return;
             }
             // `append_untold` does not wake the dispatch and flush threads. The connection's task wakes them later.
-            let Appended::Waiting(ticket) = self.store.log_store().append_untold(rest, outcomes)
+            let Appended::Waiting(ticket) =
+                self.store.log_store().append_untold(remaining, outcomes)
             else {
                 return;
             };
@@ -124,8 +126,8 @@ impl Sends {
             if room.await.is_err() {
                 // Fall back to a blocking append. If that times out too, the store's error names the path and the
                 // cause.
-                let rest = messages.get(outcomes.len()..).unwrap_or_default();
-                may_block(|| self.store.append_blocking(rest, outcomes));
+                let remaining = messages.get(outcomes.len()..).unwrap_or_default();
+                may_block(|| self.store.append_blocking(remaining, outcomes));
                 return;
             }
         }

@@ -2,6 +2,9 @@
 //! taken (`SendMessageProcessor` of RocketMQ 4.9.8).
 //!
 //! Waiting messages are redirected to system topics, with their destination in `REAL_TOPIC` and `REAL_QID`.
+//!
+//! `rewrite` appends a message's properties to a buffer, and returns their range there as `text`. It sets the given
+//! properties on the way, and removes those that are given with an empty value.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -174,10 +177,12 @@ impl Planner<'_> {
         if plan.properties.len() <= room {
             return Ok(());
         }
-        let sent = plan.header.properties.unwrap_or_default().as_bytes();
+        let sent_properties = plan.header.properties.unwrap_or_default().as_bytes();
         // A dead letter is not a half message, so remove the flag `TRAN_MSG`, which a message keeps after its commit.
-        let stored = rewrite(sent, &[(property::TRAN_MSG, "")], scratch)?.text;
-        let shrunk = shrink_to_fit(Properties::from_bytes(&scratch[stored]), |len| len <= room);
+        let stored_range = rewrite(sent_properties, &[(property::TRAN_MSG, "")], scratch)?.text;
+        let shrunk = shrink_to_fit(Properties::from_bytes(&scratch[stored_range]), |len| {
+            len <= room
+        });
         if shrunk.as_str().len() > MAX_PROPERTIES_LEN {
             return Err(illegal_message(self.config));
         }
@@ -287,7 +292,8 @@ impl Planner<'_> {
         }
         // The catalog can refuse sends to a paused topic, or to a set that is being taken out of service.
         if self.sends.log.tables().catalog.may_refuse_sends() {
-            self.sends.check_scaling(header.topic, known.is_none())?;
+            let creates_topic = known.is_none();
+            self.sends.check_scaling(header.topic, creates_topic)?;
         }
         // As in RocketMQ, a read-only broker refuses only sends to ordered topics.
         if !perm::is_writable(self.config.broker.broker_permission)
@@ -348,14 +354,15 @@ impl Planner<'_> {
             self.dead_letter_if_exhausted(&mut plan, group, version)?;
         }
         let cluster = (property::CLUSTER, self.sends.identity.cluster.as_str());
-        let mut text = plan.header.properties.unwrap_or_default().as_bytes();
-        let mut rewritten = rewrite(text, &[cluster], scratch)?;
+        let mut sent_properties = plan.header.properties.unwrap_or_default().as_bytes();
+        let mut rewritten = rewrite(sent_properties, &[cluster], scratch)?;
         // Brokers add `CLUSTER`, so a message that already had it was consumed and is now being sent again. A consumer
         // may do that twice on purpose, for example to postpone a message twice. So turn deduplication off, unless a
         // property distinguishes a deliberate second send from a retried request.
         if rewritten.has_replaced {
-            plan.dedup_window_ms
-                .take_if(|_| !dedup::can_deduplicate_resent(Properties::from_bytes(text)));
+            plan.dedup_window_ms.take_if(|_| {
+                !dedup::can_deduplicate_resent(Properties::from_bytes(sent_properties))
+            });
         }
         let mut without_priority = Vec::new();
         // Priority selects the queue, except in retry and dead-letter topics, where it is only kept as a property.
@@ -370,9 +377,13 @@ impl Planner<'_> {
                 || rewritten.ordered
             {
                 // As in RocketMQ, a transactional, delayed, timed or ordered message loses its priority.
-                rewrite(text, &[(property::PRIORITY, "")], &mut without_priority)?;
-                text = &without_priority;
-                rewritten.text = rewrite(text, &[cluster], scratch)?.text;
+                rewrite(
+                    sent_properties,
+                    &[(property::PRIORITY, "")],
+                    &mut without_priority,
+                )?;
+                sent_properties = &without_priority;
+                rewritten.text = rewrite(sent_properties, &[cluster], scratch)?.text;
             } else if let Some(topic) = &self.last_topic {
                 plan.queue_id = priority.min(topic.write_queue_nums - 1).max(0);
                 plan.answered_queue_id = plan.queue_id;
@@ -387,13 +398,13 @@ impl Planner<'_> {
         if rewritten.is_half || rewritten.delay_level > 0 {
             self.plan_half_or_delayed(
                 &mut plan,
-                text,
+                sent_properties,
                 rewritten.is_half,
                 rewritten.delay_level,
                 scratch,
             )?;
         } else if rewritten.is_timed {
-            self.plan_timed(&mut plan, Properties::from_bytes(text), scratch)?;
+            self.plan_timed(&mut plan, Properties::from_bytes(sent_properties), scratch)?;
         }
         Ok(plan)
     }
@@ -401,7 +412,7 @@ impl Planner<'_> {
     fn plan_half_or_delayed(
         &self,
         plan: &mut Plan<'_>,
-        text: &[u8],
+        sent_properties: &[u8],
         is_half: bool,
         delay_level: i32,
         scratch: &mut Vec<u8>,
@@ -421,11 +432,15 @@ impl Planner<'_> {
         // delay level. Treat it as an ordinary delayed message.
         let is_retry = plan.header.reconsume_times.unwrap_or(0) > 0 && delay_level > 0;
         if is_half && !is_retry {
-            refuse_timer(Properties::from_bytes(text), self.now_ms, "a transaction")?;
+            refuse_timer(
+                Properties::from_bytes(sent_properties),
+                self.now_ms,
+                "a transaction",
+            )?;
             if self.config.broker.reject_transaction_message {
                 return Err(self.broker_forbidden("transaction message"));
             }
-            plan.properties = rewrite(text, &destination, scratch)?.text;
+            plan.properties = rewrite(sent_properties, &destination, scratch)?.text;
             // With deduplication, the transaction is counted later, once the message is known not to be a duplicate.
             if plan.dedup_window_ms.is_none() {
                 self.sends.stats.transactions.of(plan.header.topic).begun();
@@ -458,7 +473,7 @@ impl Planner<'_> {
                 (property::TIMER_DELAY_MS, ""),
                 (property::TIMER_DELIVER_MS, ""),
             ];
-            plan.properties = rewrite(text, &delayed, scratch)?.text;
+            plan.properties = rewrite(sent_properties, &delayed, scratch)?.text;
             plan.topic = Cow::Borrowed(delay_queue.topic);
             plan.queue_id = delay_queue.queue_id;
         }
@@ -478,9 +493,9 @@ impl Planner<'_> {
             plan.topic.starts_with(name::RETRY_PREFIX)
                 && properties.get(property::TIMER_OUT_MS).is_some()
         };
-        if plan.topic.starts_with(name::DLQ_PREFIX) && plan.topic != plan.header.topic
-            || has_waited()
-        {
+        let has_become_dead_letter =
+            plan.topic.starts_with(name::DLQ_PREFIX) && plan.topic != plan.header.topic;
+        if has_become_dead_letter || has_waited() {
             return Ok(());
         }
         // A new transactional message cannot be timed. A retry is not refused, because it may only have inherited the
@@ -542,9 +557,13 @@ impl Planner<'_> {
     fn make_dead_letter(&self, plan: &mut Plan<'_>, group: &str) -> Result<(), Refusal> {
         plan.is_dead_letter = true;
         let topic = name::dlq_topic(group);
-        self.sends
-            .metadata
-            .topic_or_create(&topic, 1, perm::READ | perm::WRITE, 0)?;
+        let (queues, topic_sys_flag) = (1, 0);
+        self.sends.metadata.topic_or_create(
+            &topic,
+            queues,
+            perm::READ | perm::WRITE,
+            topic_sys_flag,
+        )?;
         plan.topic = Cow::Owned(topic);
         plan.queue_id = 0;
         Ok(())
@@ -605,9 +624,9 @@ impl Planner<'_> {
             plan.has_batch_indexes = true;
             for index in 0..plan.count {
                 let added = [cluster, (dedup::BATCH_INDEX, &format!("{index:08}"))];
-                let text = rewrite(shared.as_bytes(), &added, scratch)?.text;
+                let range = rewrite(shared.as_bytes(), &added, scratch)?.text;
                 if index == 0 {
-                    plan.properties = text;
+                    plan.properties = range;
                 }
             }
         }

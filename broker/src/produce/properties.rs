@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use minimq_protocol::header::is_true;
 use minimq_protocol::properties::{NAME_SEPARATOR, PAIR_SEPARATOR, name, priority_of};
-use minimq_protocol::timer::{WISHES, Wish as TimerProperty};
+use minimq_protocol::timer::{WISHES as TIMER_PROPERTY_NAMES, Wish as TimerProperty};
 
 use crate::base::Refusal;
 use crate::waiting::invalid_timer_value;
@@ -37,27 +37,26 @@ pub(crate) fn rewrite(
     overrides: &[(&str, &str)],
     buffer: &mut Vec<u8>,
 ) -> Result<Rewritten, Refusal> {
-    let begin = buffer.len();
+    let output_start = buffer.len();
     let mut waits = true;
     let mut is_half = false;
     let mut ordered = false;
     let mut delay = None;
-    let mut start = 0;
+    let mut pair_start = 0;
     let mut expects_reply = false;
     let mut is_timed = false;
     let mut priority = None;
     let mut has_replaced = false;
-    for end in memchr::memchr_iter(PAIR_SEPARATOR, text).chain([text.len()]) {
-        let pair = text.get(start..end).unwrap_or_default();
-        start = end + 1;
+    for pair_end in memchr::memchr_iter(PAIR_SEPARATOR, text).chain([text.len()]) {
+        let pair = text.get(pair_start..pair_end).unwrap_or_default();
+        pair_start = pair_end + 1;
         let Some(at) = pair.iter().position(|byte| *byte == NAME_SEPARATOR) else {
             continue;
         };
         let name = &pair[..at];
         let value = &pair[at + 1..];
         if name.is_empty() || value.is_empty() {
-            // `WISHES` are the properties that request a delivery time.
-            if let Some(timer_name) = WISHES
+            if let Some(timer_name) = TIMER_PROPERTY_NAMES
                 .iter()
                 .find(|timer_name| timer_name.as_bytes() == name)
             {
@@ -82,7 +81,7 @@ pub(crate) fn rewrite(
             expects_reply = true;
         } else if name == name::PRIORITY.as_bytes() {
             priority = str::from_utf8(value).ok().and_then(priority_of);
-        } else if WISHES
+        } else if TIMER_PROPERTY_NAMES
             .iter()
             .any(|timer_name| timer_name.as_bytes() == name)
         {
@@ -103,7 +102,7 @@ pub(crate) fn rewrite(
     }
     // Remove the separator after the last pair, as RocketMQ 4.9.1 and later do. That byte could push the properties
     // over their length limit.
-    if buffer.len() > begin {
+    if buffer.len() > output_start {
         buffer.pop();
     }
     let delay_level = match delay {
@@ -111,7 +110,7 @@ pub(crate) fn rewrite(
         None => 0,
     };
     Ok(Rewritten {
-        text: begin..buffer.len(),
+        text: output_start..buffer.len(),
         waits,
         delay_level,
         is_half,

@@ -36,8 +36,8 @@ pub(crate) enum MessageIds {
 }
 
 impl Sends {
-    /// `outcomes` has the results of this send's messages. `skipped` covers all sends that were appended together, so
-    /// `outcomes[i]` has the key `first_index + i` there.
+    /// `outcomes` has the results of this send's messages. `skipped` has the messages that deduplication left out, of
+    /// all sends that were appended together. Its key for `outcomes[i]` is `first_index + i`.
     #[inline]
     pub(crate) fn receipt(
         &self,
@@ -47,15 +47,15 @@ impl Sends {
         skipped: &Skipped,
     ) -> Result<Receipt, Refusal> {
         // Deduplication refuses a send as a whole, so the send's first skipped message tells whether it was refused.
-        let skip = skipped
+        let first_skip = skipped
             .range(first_index..first_index + outcomes.len())
             .next();
-        if let Some((_, Skip::Refused(refusal))) = skip {
+        if let Some((_, Skip::Refused(refusal))) = first_skip {
             return Err(refusal.clone());
         }
         let mut receipt = build_receipt(&self.identity, plan, outcomes)
             .map_err(|error| append_refusal(&self.store, &self.log.config(), &error))?;
-        if skip.is_some() {
+        if first_skip.is_some() {
             receipt.use_first_copies(&self.identity, outcomes, |index| {
                 skipped.get(&(first_index + index))
             });

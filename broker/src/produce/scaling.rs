@@ -27,11 +27,10 @@ impl Sends {
         let set_entry = catalog.broker_set(set_name).unwrap_or_default();
         let is_retry_or_reply =
             || is_retry_or_dlq_topic(topic) || topic == name::reply_topic(&self.identity.cluster);
+        let accepts_while_draining = !set_entry.sealed && !creates_topic;
         match set_entry.state {
             SetState::Active => Ok(()),
-            SetState::Draining if !(set_entry.sealed || creates_topic) || is_retry_or_reply() => {
-                Ok(())
-            }
+            SetState::Draining if accepts_while_draining || is_retry_or_reply() => Ok(()),
             state => refuse(format!(
                 "Set {set_name} is {state}: send to another set, or see `mqadmin broker resume`"
             )),

@@ -6,7 +6,7 @@ use minimq_protocol::code::response;
 use minimq_protocol::header::{SendMessageRequest, is_true};
 use minimq_protocol::properties::{Properties, name as property};
 use minimq_protocol::refusal::RefusalKind;
-use minimq_protocol::timer::WISHES;
+use minimq_protocol::timer::WISHES as DELIVERY_TIME_PROPERTIES;
 use minimq_protocol::{batch, name, perm};
 
 use crate::base::Refusal;
@@ -56,7 +56,7 @@ pub(super) fn check_type(
     let header_type =
         MessageType::from_properties(Properties::new(header.properties.unwrap_or_default()));
     let is_wrong = |found: &MessageType| found.name() != required;
-    let wrong = if header.batch {
+    let wrong_type = if header.batch {
         batch::records(body)
             .map_while(Result::ok)
             .map(|record| {
@@ -67,13 +67,13 @@ pub(super) fn check_type(
     } else {
         Some(header_type).filter(is_wrong)
     };
-    let Some(wrong) = wrong else {
+    let Some(wrong_type) = wrong_type else {
         return Ok(());
     };
     let why = format!(
         "topic {topic} takes only messages of type {required}, not {}: use another topic, or `mqadmin topic alter \
          {topic} --set message.type=MIXED`",
-        wrong.name()
+        wrong_type.name()
     );
     Err(Refusal::new(response::MESSAGE_ILLEGAL, why).with_kind(RefusalKind::WrongMessageType))
 }
@@ -95,7 +95,7 @@ impl MessageType {
         let types = properties.iter().map(|(name, value)| match name {
             property::TRAN_MSG if is_true(value.as_bytes()) => Self::Transaction,
             property::DELAY if is_at_least(value, 1) => Self::Delay,
-            _ if WISHES.contains(&name) => Self::Delay,
+            _ if DELIVERY_TIME_PROPERTIES.contains(&name) => Self::Delay,
             property::SHARDING_KEY => Self::Fifo,
             property::PRIORITY if is_at_least(value, 0) => Self::Priority,
             _ => Self::Normal,

@@ -15,7 +15,7 @@ pub(super) const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 /// The most queues of a topic whose files are sampled.
 const MAX_SAMPLED_QUEUES: usize = 64;
 
-/// Purged and expired messages count, because they still take their space.
+/// Purged and expired messages count, because they still take up space in the log.
 fn bytes_in_log(usage: QueueUsage) -> i64 {
     usage.bytes + usage.purged_bytes
 }
@@ -23,7 +23,8 @@ fn bytes_in_log(usage: QueueUsage) -> i64 {
 impl Quotas {
     /// Estimates the topic's size without reading the disk, if the last estimate is old.
     pub(super) fn measure_if_due(&self, topic: &str, meter: &Meter) {
-        if meter.starts_measuring(Instant::now()) {
+        let is_due = meter.starts_measuring(Instant::now());
+        if is_due {
             let queues = self.store.queues().of_topic(topic);
             let usages = queues.iter().map(|queue| QueueUsage::from_memory(queue));
             meter.set_stored(usages.map(bytes_in_log).sum());

@@ -76,9 +76,9 @@ impl Bucket {
         let seconds = (now - self.current_second_start).as_secs();
         if seconds > 0 {
             self.current_second_start += Duration::from_secs(seconds);
-            let passed = self.recent.len().min(seconds as usize);
-            self.recent.rotate_right(passed);
-            self.recent[..passed].fill(0);
+            let seconds_passed = self.recent.len().min(seconds as usize);
+            self.recent.rotate_right(seconds_passed);
+            self.recent[..seconds_passed].fill(0);
         }
     }
 }
@@ -233,14 +233,14 @@ impl Exceeded {
     /// `SYSTEM_BUSY` or `SERVICE_NOT_AVAILABLE`.
     pub(crate) fn to_refusal(&self) -> Refusal {
         let meter = &self.meter;
-        let outlook = match meter.key {
+        let unit_and_advice = match meter.key {
             QuotaKind::LogBytes => {
                 ": raise it, or wait until the topic's oldest log files expire".to_owned()
             }
             _ => format!(" per second: try again in {} ms", self.wait_ms()),
         };
         let remark = format!(
-            "{} {} has used up its quota {}={}{outlook}",
+            "{} {} has used up its quota {}={}{unit_and_advice}",
             meter.owner.noun(),
             meter.name,
             meter.key.attribute().key,
@@ -266,14 +266,15 @@ mod tests {
         ] {
             let created = Instant::now();
             let meter = Meter::new(Owner::Topic, "T", QuotaKind::SendRate, limit, created);
-            // A long rest must not add to the burst.
+            // A long idle time must not add to the burst.
             let begin = created + 3600 * SECOND;
             for ms in (0..10_000).step_by(every_ms) {
                 while meter
                     .time_to_repay_debt(begin + Duration::from_millis(ms))
                     .is_none()
                 {
-                    meter.settle(0, amount);
+                    let reserved = 0;
+                    meter.settle(reserved, amount);
                 }
             }
             let usage = meter.usage(begin + 10 * SECOND);
@@ -288,9 +289,11 @@ mod tests {
     fn a_debt_is_paid_by_time_by_an_unused_reservation_or_by_a_new_limit() {
         let now = Instant::now();
         let meter = Meter::new(Owner::Group, "G", QuotaKind::ConsumeRate, 4, now);
+        // At 4 tokens a second, the full bucket holds 1 token. So this leaves a debt of 40.
         meter.reserve(41);
         assert_eq!(meter.time_to_repay_debt(now), Some(10 * SECOND));
         assert_eq!(meter.time_to_repay_debt(now + SECOND), Some(9 * SECOND));
+        // The 20 unused tokens reduce the debt from 36 to 16. Setting the same limit again does not clear it.
         meter.settle(41, 21);
         meter.set_limit(4);
         assert_eq!(meter.time_to_repay_debt(now + SECOND), Some(4 * SECOND));

@@ -56,7 +56,8 @@ impl SendQuotas {
                 QuotaKind::LogBytes => stored_bytes(header, body, count),
                 QuotaKind::SendRate | QuotaKind::ConsumeRate => count,
             };
-            meter.settle(0, amount);
+            let reserved = 0;
+            meter.settle(reserved, amount);
         }
     }
 }

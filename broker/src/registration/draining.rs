@@ -10,7 +10,7 @@ use minimq_protocol::body::FullTopic;
 use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::{name, perm};
 
-/// The broker's stored topics are not changed.
+/// `topics` is the table to be registered. The broker's stored topics are not changed.
 pub(super) fn restrict_topics(topics: &mut BTreeMap<String, FullTopic>, state: SetState) {
     if state == SetState::Active {
         return;

@@ -26,6 +26,7 @@ use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::{
     QueryDataVersionRequest, RegisterBrokerRequest, UnRegisterBrokerRequest,
 };
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::perm;
 use minimq_remoting::Client;
 use tokio::sync::{Mutex, Notify, OnceCell};
@@ -35,8 +36,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::base::{
-    Call, Identity, LocalIdentity, MASTER_ID, PeerError, Peers, RegistrationAnswer,
-    RegistrationExtras, Target, Timings, in_thread, name_servers_of,
+    Call, Identity, LocalIdentity, PeerError, Peers, RegistrationAnswer, RegistrationExtras,
+    Target, Timings, in_thread, name_servers_of,
 };
 use crate::clients::FilterServerRegistry;
 use crate::config::BrokerConfig;
@@ -150,7 +151,7 @@ impl Registrar {
         // The name servers for which a task in `reconnects` watches the connection.
         let mut watched = BTreeSet::new();
         let mut reconnects = JoinSet::new();
-        let mut last_period = Instant::now();
+        let mut period_start = Instant::now();
         servers.set_configured(name_servers_of(&self.config.get()));
         loop {
             // Wait for the role, on which the registered `brokerId` depends.
@@ -166,7 +167,7 @@ impl Registrar {
             let now = Instant::now();
             let full_body = Arc::new(OnceCell::new());
             for (server, missing_changes) in servers.start_due_calls(recent.total_count, now) {
-                // With no topics here, the whole table is sent.
+                // If `topics` is `None` or empty, the whole table is sent.
                 let topics = missing_changes.and_then(|count| recent.last(count));
                 calls.spawn(self.clone().send_registrations(
                     server,
@@ -179,8 +180,8 @@ impl Registrar {
             self.registration
                 .registered
                 .set(sent_up_to.max(self.registration.registered.get()));
-            let next_period = last_period + self.registration_period();
-            let deadline = servers.next_deadline().unwrap_or(next_period);
+            let period_end = period_start + self.registration_period();
+            let deadline = servers.next_deadline().unwrap_or(period_end);
             tokio::select! {
                 biased;
                 // Changes during the stop are not sent, because the broker unregisters itself.
@@ -197,10 +198,10 @@ impl Registrar {
                 }
                 () = self.registration.changed.notified() => {}
                 () = self.settings_changed.notified() => servers.set_configured(name_servers_of(&self.config.get())),
-                () = tokio::time::sleep_until(next_period) => {
-                    last_period = Instant::now();
-                    // Expiry is suspended while the local clock is in doubt. Resuming it needs the name server's time,
-                    // which only a registration's answer carries.
+                () = tokio::time::sleep_until(period_end) => {
+                    period_start = Instant::now();
+                    // The expiry of messages is suspended while the local clock is in doubt. Resuming it needs the name
+                    // server's time, which only a registration's answer carries.
                     if self.config.get().broker.force_register || self.log.expiry_clock.suspension_reason().is_some() {
                         self.registration.changed();
                     } else {
@@ -292,11 +293,11 @@ impl Registrar {
             Some(topic) => self.encode(self.topics.single_topic_body(topic)),
             None => {
                 // Encoding many topics takes some time, so it runs on another thread.
-                let make = async || {
+                let encode_in_thread = async || {
                     let registrar = self.clone();
                     in_thread(move || registrar.encode_full()).await
                 };
-                match full_body.get_or_try_init(make).await {
+                match full_body.get_or_try_init(encode_in_thread).await {
                     Ok(body) => body.clone(),
                     Err(_) => return CallOutcome::NoAnswer,
                 }
@@ -355,16 +356,16 @@ impl Registrar {
         }
     }
 
-    /// Sets each topic's `order` flag to whether the name server lists the topic in `ordered`. If a single topic was
-    /// `registered`, only that one is updated.
+    /// Sets each topic's `order` flag to whether the name server lists the topic in `ordered`. If only `single_topic`
+    /// was registered, only that topic is updated.
     fn apply_ordered_topics(
         self: &Arc<Self>,
-        registered: Option<&TopicConfig>,
+        single_topic: Option<&TopicConfig>,
         ordered: &BTreeMap<String, String>,
     ) {
         let has_wrong_order_flag =
             |topic: &Arc<TopicConfig>| topic.order != ordered.contains_key(&topic.topic_name);
-        let mut topics = match registered {
+        let mut topics = match single_topic {
             Some(topic) => self
                 .topics
                 .get(&topic.topic_name)
@@ -423,10 +424,10 @@ impl Registrar {
             filter_server_list: self.filter_servers.addresses(),
             topics,
         };
-        let plain = (!wants_compression).then(|| body.to_wire());
-        let plain = plain.filter(|bytes| bytes.len() <= MAX_UNCOMPRESSED_LEN);
-        let is_compressed = plain.is_none();
-        let bytes = plain.unwrap_or_else(|| body.to_compressed());
+        let uncompressed = (!wants_compression).then(|| body.to_wire());
+        let uncompressed = uncompressed.filter(|bytes| bytes.len() <= MAX_UNCOMPRESSED_LEN);
+        let is_compressed = uncompressed.is_none();
+        let bytes = uncompressed.unwrap_or_else(|| body.to_compressed());
         EncodedRegistration {
             crc: body_crc(&bytes),
             bytes: bytes.into(),
@@ -447,8 +448,8 @@ impl Registrar {
             compressed: body.is_compressed,
             body_crc32: body.crc,
         };
-        let master_epoch =
-            (self.role.uses_elections() && header.broker_id == 0).then(|| self.role.epoch());
+        let master_epoch = (self.role.uses_elections() && header.broker_id == MASTER_ID)
+            .then(|| self.role.epoch());
         let config = self.config.get();
         let extras = RegistrationExtras {
             fingerprint: &self.local_identity.fingerprint,

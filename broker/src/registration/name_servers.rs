@@ -152,10 +152,10 @@ impl NameServers {
 mod tests {
     use super::*;
 
-    const KNOWS: CallOutcome = CallOutcome::Answered {
+    const ANSWERED: CallOutcome = CallOutcome::Answered {
         accepts_single_topic: false,
     };
-    const TAKES_PARTS: CallOutcome = CallOutcome::Answered {
+    const ACCEPTS_SINGLE_TOPIC: CallOutcome = CallOutcome::Answered {
         accepts_single_topic: true,
     };
 
@@ -175,27 +175,27 @@ mod tests {
         let mut servers = servers(&["a", "b"]);
         let start = Instant::now();
         assert_eq!(names(servers.start_due_calls(1, start)), "a b");
-        servers.finish_call("a", KNOWS, start);
-        servers.finish_call("b", KNOWS, start);
+        servers.finish_call("a", ANSWERED, start);
+        servers.finish_call("b", ANSWERED, start);
         assert_eq!(servers.sent_to_all(1, start), 1);
 
         // b hangs.
         assert_eq!(names(servers.start_due_calls(2, start)), "a b");
         assert_eq!(servers.sent_to_all(2, start), 1);
-        servers.finish_call("a", KNOWS, start);
+        servers.finish_call("a", ANSWERED, start);
         assert_eq!(servers.sent_to_all(2, start), 1);
         assert_eq!(servers.next_deadline(), Some(start + REGISTRATION_WAIT));
         assert_eq!(servers.sent_to_all(2, start + REGISTRATION_WAIT), 2);
-        // The next change does not wait for it at all, nor does it for the end of that call.
+        // The next change does not wait for b at all. b gets no new call while its last one is in flight.
         let later = start + REGISTRATION_WAIT;
         assert_eq!(names(servers.start_due_calls(3, later)), "a");
-        servers.finish_call("a", KNOWS, start);
+        servers.finish_call("a", ANSWERED, start);
         assert_eq!(servers.sent_to_all(3, later), 3);
-        // When it is back, it gets the changes that it has missed, and changes wait for it again.
-        servers.finish_call("b", KNOWS, start);
+        // When b is back, it gets the changes that it has missed, and changes wait for b again.
+        servers.finish_call("b", ANSWERED, start);
         assert_eq!(servers.sent_to_all(3, later), 2);
         assert_eq!(names(servers.start_due_calls(3, later)), "b");
-        servers.finish_call("b", KNOWS, start);
+        servers.finish_call("b", ANSWERED, start);
         assert_eq!(servers.sent_to_all(3, later), 3);
     }
 
@@ -207,7 +207,7 @@ mod tests {
         assert_eq!(
             servers.sent_to_all(1, now + REGISTRATION_WAIT),
             0,
-            "a start waits longer"
+            "the wait for a first answer is longer"
         );
         assert_eq!(servers.sent_to_all(1, now + FIRST_ANSWER_TIMEOUT), 1);
         servers.finish_call("a", CallOutcome::NoAnswer, now);
@@ -217,7 +217,7 @@ mod tests {
         assert_eq!(
             NameServers::default().sent_to_all(7, now),
             7,
-            "nobody to tell"
+            "without name servers, no change waits"
         );
     }
 
@@ -240,13 +240,13 @@ mod tests {
                 assert_eq!(
                     servers.sent_to_all(latest_change, now),
                     latest_change,
-                    "nobody waits for it"
+                    "no change waits for an unresponsive server"
                 );
             }
             servers.finish_call("a", CallOutcome::NoAnswer, now);
             assert_eq!(servers.next_deadline(), None);
             assert_eq!(names(servers.start_due_calls(latest_change + 1, now)), "a");
-            servers.finish_call("a", TAKES_PARTS, now);
+            servers.finish_call("a", ACCEPTS_SINGLE_TOPIC, now);
             assert_eq!(servers.next_deadline(), None);
         }
     }
@@ -255,18 +255,27 @@ mod tests {
     fn a_single_topic_goes_to_name_servers_that_accept_it_and_know_the_rest() {
         let mut servers = servers(&["old", "ours"]);
         let now = Instant::now();
-        let alone = |called: Vec<(String, Option<u64>)>| -> Vec<Option<u64>> {
-            called.into_iter().map(|(_, alone)| alone).collect()
+        let missing_changes = |called: Vec<(String, Option<u64>)>| -> Vec<Option<u64>> {
+            called.into_iter().map(|(_, missing)| missing).collect()
         };
-        assert_eq!(alone(servers.start_due_calls(1, now)), [None, None]);
-        servers.finish_call("old", KNOWS, now);
-        servers.finish_call("ours", TAKES_PARTS, now);
-        assert_eq!(alone(servers.start_due_calls(2, now)), [None, Some(1)]);
-        servers.finish_call("old", KNOWS, now);
+        assert_eq!(
+            missing_changes(servers.start_due_calls(1, now)),
+            [None, None]
+        );
+        servers.finish_call("old", ANSWERED, now);
+        servers.finish_call("ours", ACCEPTS_SINGLE_TOPIC, now);
+        assert_eq!(
+            missing_changes(servers.start_due_calls(2, now)),
+            [None, Some(1)]
+        );
+        servers.finish_call("old", ANSWERED, now);
         // The name server was restarted in the meantime.
         servers.finish_call("ours", CallOutcome::SingleTopicRefused, now);
         assert_eq!(servers.start_due_calls(2, now), [("ours".to_owned(), None)]);
-        servers.finish_call("ours", TAKES_PARTS, now);
-        assert_eq!(alone(servers.start_due_calls(4, now)), [None, Some(2)]);
+        servers.finish_call("ours", ACCEPTS_SINGLE_TOPIC, now);
+        assert_eq!(
+            missing_changes(servers.start_due_calls(4, now)),
+            [None, Some(2)]
+        );
     }
 }

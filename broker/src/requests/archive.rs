@@ -52,10 +52,10 @@ pub(super) fn status(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
             .map(|retention| (retention.topic.clone(), retention.hours)),
     );
     hours_by_topic.retain(|topic, _| {
-        header.topic.is_none_or(|only| only == topic) && rights.sees_topic(topic)
+        header.topic.is_none_or(|requested| requested == topic) && rights.sees_topic(topic)
     });
-    let topics = status.topics.into_iter();
-    let mut archived: BTreeMap<_, _> = topics
+    let retentions = status.topics.into_iter();
+    let mut archived: BTreeMap<_, _> = retentions
         .map(|retention| (retention.topic.clone(), retention))
         .collect();
     for (topic, hours) in hours_by_topic {

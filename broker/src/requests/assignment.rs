@@ -83,21 +83,21 @@ fn queues_of(route: &TopicRouteData, topic: &str) -> Vec<MessageQueue> {
         .collect::<Vec<_>>()
 }
 
-/// The queue indexes of the member with index `member`, by the Java client's strategies: contiguous ranges (`AVG`) or
-/// round robin (`AVG_BY_CIRCLE`).
+/// The indexes of a member's queues, by the Java client's strategies: contiguous ranges (`AVG`) or round robin
+/// (`AVG_BY_CIRCLE`).
 fn allocate_queues(
     queue_count: usize,
     member_count: usize,
-    member: usize,
+    member_index: usize,
     round_robin: bool,
 ) -> Vec<usize> {
     let per_member = queue_count / member_count;
     let remainder = queue_count % member_count;
-    let start = member * per_member + member.min(remainder);
+    let start = member_index * per_member + member_index.min(remainder);
     if round_robin {
-        (member..queue_count).step_by(member_count).collect()
+        (member_index..queue_count).step_by(member_count).collect()
     } else {
-        (start..start + per_member + usize::from(member < remainder)).collect()
+        (start..start + per_member + usize::from(member_index < remainder)).collect()
     }
 }
 
@@ -122,23 +122,24 @@ fn assigned_queues(
         .into_iter()
         .map(|member| member.client_id)
         .collect();
-    let member = members.iter().position(|id| **id == *query.client_id)?;
-    let members = members.len();
+    let member_index = members.iter().position(|id| **id == *query.client_id)?;
+    let member_count = members.len();
     let round_robin = query.strategy_name == "AVG_BY_CIRCLE";
     let indexes = match share.map(|share| share as usize) {
         // Pop mode, shared with all members: one entry for each broker.
-        Some(share) if share == 0 || share + 1 >= members => {
+        Some(share) if share == 0 || share + 1 >= member_count => {
             queues.iter_mut().for_each(|queue| queue.queue_id = -1);
             queues.dedup();
             return Some(queues);
         }
-        Some(_) if members > queues.len() => BTreeSet::from([member % queues.len()]),
+        // Pop mode with more members than queues: each member gets one queue.
+        Some(_) if member_count > queues.len() => BTreeSet::from([member_index % queues.len()]),
         share => (0..=share.unwrap_or(0))
-            .flat_map(|next| {
+            .flat_map(|distance| {
                 allocate_queues(
                     queues.len(),
-                    members,
-                    (member + next) % members,
+                    member_count,
+                    (member_index + distance) % member_count,
                     round_robin,
                 )
             })
@@ -197,11 +198,15 @@ mod tests {
 
     #[test]
     fn queues_are_shared_in_blocks_or_in_a_circle() {
-        let all = |queues, round_robin| {
-            [0, 1, 2].map(|member| allocate_queues(queues, 3, member, round_robin))
+        let (in_blocks, in_a_circle) = (false, true);
+        let among_three = |queue_count, round_robin| {
+            [0, 1, 2].map(|member| allocate_queues(queue_count, 3, member, round_robin))
         };
-        assert_eq!(all(5, false), [vec![0, 1], vec![2, 3], vec![4]]);
-        assert_eq!(all(5, true), [vec![0, 3], vec![1, 4], vec![2]]);
-        assert_eq!(all(2, false), [vec![0], vec![1], vec![]]);
+        assert_eq!(among_three(5, in_blocks), [vec![0, 1], vec![2, 3], vec![4]]);
+        assert_eq!(
+            among_three(5, in_a_circle),
+            [vec![0, 3], vec![1, 4], vec![2]]
+        );
+        assert_eq!(among_three(2, in_blocks), [vec![0], vec![1], vec![]]);
     }
 }

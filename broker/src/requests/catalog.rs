@@ -60,7 +60,8 @@ pub(super) fn join(broker: &Arc<Broker>, request: &Command) -> Result<PendingRes
         Ok(match broker.catalog.join(&join).await? {
             Ok(change) => {
                 let answer = success(&owned_request).with_body(broker.catalog.report().to_wire());
-                PendingResponse::after(change, answer).and_registered(true)
+                let awaits_registration = true;
+                PendingResponse::after(change, answer).and_registered(awaits_registration)
             }
             Err(conflict) => conflict.to_answer(&owned_request).into(),
         })

@@ -19,8 +19,8 @@ use crate::services::Broker;
 use super::{access, offsets};
 
 /// How long a request waits for the broker to catch up. Its connection is not read meanwhile, so the next request may
-/// wait twice this time. That must stay below 1 s, because the gRPC proxy gives up on a receive 1 s after its poll
-/// time.
+/// wait twice this time. The doubled time must stay below 1 s, because the gRPC proxy gives up on a receive 1 s after
+/// the receive's poll time.
 pub(super) const CATCH_UP_WAIT: Duration = Duration::from_millis(400);
 
 /// Whether a request is served without waiting. The exempt requests are those that master and slaves need in order to

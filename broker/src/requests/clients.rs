@@ -40,7 +40,7 @@ pub(crate) fn unregister(cx: &RequestContext<'_, '_>, request: &Command) -> Hand
         let should_notify_members = broker
             .groups
             .get(group)
-            .is_none_or(|g| g.notify_consumer_ids_changed_enable);
+            .is_none_or(|settings| settings.notify_consumer_ids_changed_enable);
         let workers = &broker.receives.workers;
         let consumer = match sdk_identity(request) {
             Some(identity) => Consumer::BehindProxy(workers.sdk_clients.get_or_register(identity)),
@@ -77,13 +77,13 @@ pub(crate) fn consumer_ids(broker: &Arc<Broker>, request: &Command) -> Handled {
     }
     let mut consumer_id_list =
         Vec::from_iter(members.iter().map(|member| member.client_id.to_string()));
-    let has_gateway = members
+    let has_member_behind_gateway = members
         .iter()
         .any(|member| source_of(&member.connection).gateway_client.is_some());
-    if has_gateway || broker.config.get().store.master_address.is_some() {
-        // A client may be connected twice: directly and through a load balancer (at `master_address`), or through a new
-        // gateway and one that has died. If its id were listed twice, the queues assigned to the second entry would
-        // have no reader.
+    if has_member_behind_gateway || broker.config.get().store.master_address.is_some() {
+        // A client may be connected twice: both directly and through a load balancer (at `master_address`), or both
+        // through a gateway that has died and through a new one. If its id were listed twice, the queues assigned to
+        // the second entry would have no reader.
         consumer_id_list.sort();
         consumer_id_list.dedup();
     }
@@ -100,8 +100,13 @@ pub(crate) fn check_client(broker: &Arc<Broker>, request: &Command) -> Handled {
         return Ok(success(request));
     };
     check_expression_type(&data.expression_type, &broker.config.get())?;
-    filter_of(&data.sub_string, Some(&data.expression_type), false)
-        .map_err(|why| Refusal::new(response::SUBSCRIPTION_PARSE_FAILED, why))?;
+    let is_class_filter = false;
+    filter_of(
+        &data.sub_string,
+        Some(&data.expression_type),
+        is_class_filter,
+    )
+    .map_err(|why| Refusal::new(response::SUBSCRIPTION_PARSE_FAILED, why))?;
     Ok(success(request))
 }
 
@@ -146,7 +151,7 @@ pub(crate) fn consumer_connections(
             .subscriptions
             .iter()
             .filter(|(topic, _)| rights.sees_topic(topic))
-            .map(|(t, s)| (t.clone(), s.data.clone()))
+            .map(|(topic, subscription)| (topic.clone(), subscription.data.clone()))
             .collect(),
     };
     Ok(success(request).with_body(with_versions(body, &view.members).to_wire()))

@@ -21,11 +21,13 @@ pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handle
             header.filter_server_addr
         )));
     }
-    if broker.filter_servers.register(
+    let runs_deployed_filters = request.ext.get(JUDGES).is_some();
+    let is_new = broker.filter_servers.register(
         cx.connection(),
         &cx.rights,
-        (header.filter_server_addr, request.ext.get(JUDGES).is_some()),
-    )? {
+        (header.filter_server_addr, runs_deployed_filters),
+    )?;
+    if is_new {
         tracing::info!(
             address = header.filter_server_addr,
             "filter server registered"

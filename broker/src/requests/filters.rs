@@ -127,9 +127,10 @@ pub(crate) fn download_module(broker: &Arc<Broker>, request: &Command, rights: &
             .iter()
             .any(|entry| entry.name == name)
     };
-    // `require` fails here, and so returns the standard access error.
     if !rights.allows(inspect) && !is_visible() {
+        // This always fails, and so returns the standard access error.
         rights.require(inspect)?;
     }
-    Ok(success(request).with_body(broker.filters.find_version(name, version)?.1))
+    let (_, module) = broker.filters.find_version(name, version)?;
+    Ok(success(request).with_body(module))
 }

@@ -75,8 +75,8 @@ pub(crate) fn heartbeat(
         .capture_durability()
         .with_forced_fsync()
         .allow_without_slave();
-    let versions = || (broker.topics.version(), broker.groups.version());
-    let versions_before = versions();
+    let table_versions = || (broker.topics.version(), broker.groups.version());
+    let (old_topics_version, old_groups_version) = table_versions();
     let mut filter_changes = Vec::new();
     if request.body.is_empty() {
         return Err(Refusal::error("the heartbeat has no body"));
@@ -120,7 +120,7 @@ pub(crate) fn heartbeat(
     }
     if is_slave
         || data.consumer_data_set.is_empty()
-        || filter_changes.is_empty() && versions() == versions_before
+        || filter_changes.is_empty() && table_versions() == (old_topics_version, old_groups_version)
     {
         return Ok(success(request).into());
     }
@@ -130,8 +130,8 @@ pub(crate) fn heartbeat(
     });
     let end = match written {
         Ok(end) => end,
-        // Succeed anyway: the member is registered and can consume. After a failover, the new master learns its filters
-        // from its next heartbeat.
+        // Succeed anyway: the member is registered and can consume. After a failover, the new master learns the filters
+        // from the member's next heartbeat.
         Err(refusal) => {
             tracing::warn!(client = %member.client_id, "a heartbeat is not in the journal: {}", refusal.remark);
             return Ok(success(request).into());
@@ -141,7 +141,7 @@ pub(crate) fn heartbeat(
     // up as soon as the consumer has started.
     Ok(
         PendingResponse::after(durability.for_change_ending_at(end), success(request))
-            .and_registered(versions().0 != versions_before.0),
+            .and_registered(table_versions().0 != old_topics_version),
     )
 }
 
@@ -189,6 +189,7 @@ fn register_consumer(
         );
     }
     if changed.membership && settings.is_none_or(|s| s.notify_consumer_ids_changed_enable) {
+        // Tell the group's members to rebalance.
         broker.notices.add(group);
     }
     filter_changes
@@ -202,7 +203,7 @@ fn create_retry_topic(broker: &Broker, consumer: &ConsumerData, queues: i32) {
         .metadata
         .topic_or_create(&retry, queues, perm::READ | perm::WRITE, flag);
     if let Err(refusal) = created {
-        // The group can still consume. It learns the reason when it sends a message back and is refused.
+        // The group can still consume. A member learns the reason when it sends a message back for a retry.
         tracing::warn!(group, topic = retry, "not created: {}", refusal.remark);
     }
 }

@@ -40,15 +40,17 @@ pub(crate) fn move_queue_offset(
     let members = broker.clients.members_of(group);
     check_versions(&members)?;
     if header.dead_letter {
-        let position = (topic, queue_id, header.from);
+        let message_location = (topic, queue_id, header.from);
         // No need to wait for the dead letter to be durable: the answer waits for the offset's record, which is later
         // in the log.
-        let _ =
-            broker
-                .retries
-                .dead_letter(group, position, Attempts::OneMore, DEAD_LETTER_REASON)?;
+        let _ = broker.retries.dead_letter(
+            group,
+            message_location,
+            Attempts::OneMore,
+            DEAD_LETTER_REASON,
+        )?;
     }
-    let target = [(queue_id, header.to)].into();
+    let new_offsets = [(queue_id, header.to)].into();
     let change = if let Some(cursor) = broker
         .positions
         .receive_stats(group, topic, queue_id)
@@ -57,21 +59,23 @@ pub(crate) fn move_queue_offset(
         // The group is in receive mode. A forward move ends the pending messages in `from..to`, and advances the cursor
         // past the unread ones. Messages outside that range stay in flight.
         let steps = if header.from < header.to {
+            let pending_end = header.to.min(cursor).max(header.from);
             vec![
-                Step::End(header.from..header.to.min(cursor).max(header.from)),
+                Step::End(header.from..pending_end),
                 Step::Advance(header.to),
             ]
         } else {
             vec![Step::Reset(header.to)]
         };
         let steps = steps.into_iter().map(|step| (queue_id, step)).collect();
-        durability.for_change_ending_at(
-            broker
-                .receives
-                .move_pop_position(group, topic, &target, steps)?,
-        )
+        durability.for_change_ending_at(broker.receives.move_pop_position(
+            group,
+            topic,
+            &new_offsets,
+            steps,
+        )?)
     } else {
-        seek(broker, (group, topic), &target)?
+        seek(broker, (group, topic), &new_offsets)?
     };
     // Send the members an ordinary reset notification that lists only this queue.
     let queue = MessageQueue::new(topic, &broker.identity.name, queue_id);
@@ -105,12 +109,13 @@ fn validate_move(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result
                 "group {group} broadcasts, so each member has an offset of its own: `mqadmin group seek` moves them all"
             )));
         }
-        // Refuse running pull consumers, which manage their own offsets. The simple consumers of the gRPC SDKs also
-        // declare the pull type, but they are in receive mode, and so can be moved.
-        if broker
+        // Refuse running pull consumers, which manage their own offsets, unlike push consumers (`ConsumePassively`).
+        // The gRPC SDKs' simple consumers also declare the pull type, but they are in receive mode, and can be moved.
+        let is_in_pull_mode = broker
             .positions
             .receive_stats(group, topic, queue_id)
-            .is_none()
+            .is_none();
+        if is_in_pull_mode
             && !matches!(
                 online_group.consume_type,
                 Some(ConsumeType::ConsumePassively | ConsumeType::ConsumePop)
@@ -121,20 +126,23 @@ fn validate_move(broker: &Broker, header: &MoveQueueOffsetRequest<'_>) -> Result
             )));
         }
     }
-    let (min, max) = check_offset(broker, topic, queue_id, header.to)?;
+    let (queue_start, queue_end) = check_offset(broker, topic, queue_id, header.to)?;
     // `from` must normally equal the group's stored position. There are two exceptions. If the messages there have
     // expired, any offset up to the queue's start is accepted. Online members in pull mode may be ahead of what they
     // have committed, so for them any offset up to the queue's end is accepted.
-    let position = broker.positions.position(group, topic, queue_id).min(max);
-    let max_accepted_from = if online_group.is_some()
+    let position = broker
+        .positions
+        .position(group, topic, queue_id)
+        .min(queue_end);
+    let is_online_in_pull_mode = online_group.is_some()
         && broker
             .positions
             .receive_stats(group, topic, queue_id)
-            .is_none()
-    {
-        max
+            .is_none();
+    let max_accepted_from = if is_online_in_pull_mode {
+        queue_end
     } else {
-        position.max(min)
+        position.max(queue_start)
     };
     if !(position..=max_accepted_from).contains(&header.from) {
         return Err(Refusal::error(format!(

@@ -165,7 +165,7 @@ fn poll_timeout(header: &PullMessageRequest<'_>, config: &BrokerConfig) -> Durat
 ///
 /// In the first two cases, the slave may not know that the master has deleted and recreated the topic. An offset from
 /// the old topic, committed at the master, would make the group skip messages of the new topic.
-/// Admin tools commit no offsets, so they are exempt.
+/// Admin tools commit no offsets, so `needs_current_queue` exempts them.
 fn must_withhold_messages(cx: &RequestContext<'_, '_>, plan: &PullPlan) -> bool {
     let broker = cx.broker;
     let is_behind = broker.log.has_yet_to_catch_up()

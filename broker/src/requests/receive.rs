@@ -31,6 +31,7 @@ use super::context::{Handled, PendingResponse, RequestContext, reserve_request_b
 use super::sdk_client::{record_client_activity, sdk_identity};
 
 const MAX_POLL_MS: i64 = 600_000;
+const MAX_ATTEMPT_ID_LEN: usize = 128;
 
 /// A checksum that detects receipt handles of another group or topic. Each handle carries it in place of RocketMQ's
 /// `revive_qid`. It is never 999, which marks ordered consumption in RocketMQ 5.x.
@@ -90,6 +91,7 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
         1,
         MOST_RECEIVED.into(),
     )?;
+    let uses_filter_server = false;
     let receive_request = ReceiveRequest {
         connection: cx.connection().clone(),
         rights: cx.rights.clone(),
@@ -110,7 +112,7 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
         filter: compile_request_filter(
             header.exp.unwrap_or("*"),
             header.exp_type,
-            false,
+            uses_filter_server,
             &broker.config.get(),
         )?,
         in_order: header.order,
@@ -118,7 +120,7 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
         max_retries: header.max_reconsume_times,
         attempt_id: header
             .attempt_id
-            .filter(|id| (1..=128).contains(&id.len()))
+            .filter(|id| (1..=MAX_ATTEMPT_ID_LEN).contains(&id.len()))
             .map(str::to_owned),
         sdk_client: sdk_identity(request).map(|identity| {
             broker
@@ -156,12 +158,18 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
 fn respond(responder: Responder, invisible_time: i64, revive_qid: i32, batch: &ReceivedBatch) {
     let mut starts = Vec::new();
     let mut offsets = Vec::new();
-    for queue in batch.positions.chunk_by(|a, b| a.0 == b.0) {
-        let id = queue[0].0;
-        let all = queue.iter().map(|(_, offset)| *offset);
-        starts.push(format!("0 {id} {}", all.clone().min().unwrap_or(0)));
+    for positions_in_queue in batch
+        .positions
+        .chunk_by(|(queue_a, _), (queue_b, _)| queue_a == queue_b)
+    {
+        let (id, _) = positions_in_queue[0];
+        let queue_offsets = positions_in_queue.iter().map(|(_, offset)| *offset);
+        starts.push(format!(
+            "0 {id} {}",
+            queue_offsets.clone().min().unwrap_or(0)
+        ));
         let mut list = format!("0 {id}");
-        for (number, offset) in all.enumerate() {
+        for (number, offset) in queue_offsets.enumerate() {
             list.push(if number == 0 { ' ' } else { ',' });
             list.push_str(itoa::Buffer::new().format(offset));
         }
@@ -264,13 +272,13 @@ fn settle(
     let id = request.id();
     let broker = cx.broker.clone();
     let durability = cx.broker.log.capture_durability().allow_without_slave();
-    let (outcomes, memory_charge) = submit_to_workers(&broker)?;
+    let (result_channels, memory_charge) = submit_to_workers(&broker)?;
     let responder = cx.answers.later(id);
     tokio::spawn(async move {
         let handled = async {
             let mut combined = SettleResult::default();
-            for outcome in outcomes {
-                combined.add(outcome.await.map_err(|_| {
+            for result_channel in result_channels {
+                combined.add(result_channel.await.map_err(|_| {
                     Refusal::error("the request's work failed, see the broker's log")
                 })??);
             }
@@ -319,12 +327,12 @@ pub(crate) fn acknowledge(
     let submit_to_workers = |broker: &Arc<Broker>| {
         let header: AckMessageRequest<'_> = request.header()?;
         let handles = vec![parse_and_check_handle(broker, &header)?];
-        let outcome = broker.receives.settle(
+        let result_channel = broker.receives.settle(
             (header.consumer_group, header.topic),
             handles,
             Settlement::Acknowledge,
         );
-        Ok((vec![outcome], Admission::default()))
+        Ok((vec![result_channel], Admission::default()))
     };
     settle(
         cx,
@@ -458,11 +466,11 @@ pub(crate) fn change_invisible_time(
         };
         let handles = vec![parse_and_check_handle(broker, &header)?];
         let memory_charge = reserve_request_bytes(broker, request)?;
-        let outcome =
+        let result_channel =
             broker
                 .receives
                 .settle((header.consumer_group, header.topic), handles, settlement);
-        Ok((vec![outcome], memory_charge))
+        Ok((vec![result_channel], memory_charge))
     };
     settle(cx, request, submit_to_workers, move |answer, settled| {
         let why = match settled {

@@ -74,14 +74,16 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
         if is_whole_set {
             counter.report_wiped_store();
             // Transactions that the broker has stopped checking are reported as dead letters.
+            let first_queue_id = 0;
             counter.count_all(
                 RemainsKind::DeadLetters,
                 name::TRANS_CHECK_MAX_TIME_TOPIC,
-                0,
+                first_queue_id,
             );
         }
     }
-    topics.retain(|topic, _| counter.broadcasters.groups_of(topic).next().is_some());
+    let is_broadcast = |topic: &String| counter.broadcasters.groups_of(topic).next().is_some();
+    topics.retain(|topic, _| is_broadcast(topic));
     let mut remains = Remains::default();
     remains.broadcast_topics = topics.into_keys().collect();
     remains.items = counter.items;
@@ -105,12 +107,8 @@ fn needs_archive(broker: &Broker, topic: &str) -> bool {
 }
 
 fn all_topics(broker: &Broker) -> FirstQueues {
-    let names = broker
-        .topics
-        .snapshot()
-        .1
-        .into_iter()
-        .map(|topic| topic.topic_name.clone());
+    let (_version, topics) = broker.topics.snapshot();
+    let names = topics.into_iter().map(|topic| topic.topic_name.clone());
     // Leave out the system topics, whose names `check_name` refuses.
     names
         .filter(|topic| broker.metadata.check_name(topic).is_ok())

@@ -26,7 +26,7 @@ use crate::services::Broker;
 
 use super::context::{Handled, RequestContext, success};
 
-/// The longest pause of sends during a handover: twice the time that the successor has to catch up.
+/// The longest pause of sends during a handover: twice the time that the successor gets for catching up.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(CATCH_UP_TIMEOUT.as_secs() * 2);
 
 pub(crate) fn hand_over(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {

@@ -70,8 +70,8 @@ pub(super) fn seek(
     Ok(change)
 }
 
-/// Refuses to reset a broadcasting group whose members poll with RocketMQ's client. They keep their own offsets and,
-/// unlike push consumers, ignore the notice of a reset.
+/// Refuses to reset a broadcasting group whose members poll with RocketMQ's client. Such members keep their own offsets
+/// and, unlike push consumers, ignore the notice of a reset.
 fn check_broadcasters_follow(broker: &Broker, name: &str) -> Result<(), Refusal> {
     let group = broker.clients.group(name);
     let polling = group.filter(|group| group.consume_type == Some(ConsumeType::ConsumeActively));
@@ -146,7 +146,7 @@ pub(super) fn check_offset(
     Ok((min, max))
 }
 
-/// The tools of RocketMQ 5.x send -1 when they reset to a time.
+/// The tools of RocketMQ 5.x send the offset -1 when they reset to a time.
 fn explicit_offset(header: &ResetOffsetRequest<'_>) -> Option<i64> {
     header.offset.filter(|offset| *offset != -1)
 }
@@ -216,8 +216,8 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
             .iter()
             .map(|(queue, offset)| (queue.queue_id, *offset)),
     );
-    let is_receive_mode = broker.receives.receive_mode(group, topic_name).is_some();
-    let change = if is_receive_mode || broker.log.tables().consumes_by_pop(group, topic_name) {
+    let is_assigned_pop = broker.receives.receive_mode(group, topic_name).is_some();
+    let change = if is_assigned_pop || broker.log.tables().consumes_by_pop(group, topic_name) {
         let steps = table
             .iter()
             .map(|(queue, offset)| (queue.queue_id, Step::Reset((*offset).max(0))));
@@ -232,8 +232,8 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
         check_broadcasters_follow(broker, group)?;
         PendingChange::NONE
     } else if members.is_empty() && only_queue.is_none() {
-        // A tool that gets this error stores the offsets itself. For a single queue, RocketMQ's tools fail instead, so
-        // the broker stores that offset below.
+        // A tool that gets this error stores the offsets itself. But RocketMQ's tools do not do so when they reset a
+        // single queue, so the broker stores that offset in the next branch.
         return Err(Refusal::new(
             response::CONSUMER_NOT_ONLINE,
             format!(
@@ -272,10 +272,11 @@ pub(crate) fn consumer_status(broker: &Arc<Broker>, command: &Command) -> Handle
     let runtime = tokio::runtime::Handle::current();
     let mut body = GetConsumerStatusBody::default();
     for member in members {
-        if header
+        // Despite its name, `client_addr` holds a client id.
+        let asks_for_another_member = header
             .client_addr
-            .is_some_and(|requested| !requested.is_empty() && *requested != *member.client_id)
-        {
+            .is_some_and(|requested| !requested.is_empty() && *requested != *member.client_id);
+        if asks_for_another_member {
             continue;
         }
         if member.version < MIN_CLIENT_VERSION {

@@ -96,17 +96,18 @@ pub(super) fn watch_rights(
         heartbeat.ext.push(name, value);
     }
     let still_allowed = success(request);
-    let ended = cx.broker.stopping.child_token();
+    let watch_cancelled = cx.broker.stopping.child_token();
     // Dropping the previous guard cancels the connection's previous watch.
-    cx.session.rights_watch = Some(ended.clone().drop_guard());
+    cx.session.rights_watch = Some(watch_cancelled.clone().drop_guard());
     let rights = cx.rights.clone();
     let responder = cx.answers.later(id).held();
     spawn(async move {
         let _memory_charge = memory_charge;
         let revoked = rights.wait_until_denied(|rights| rights.require_named(&heartbeat));
         let watching = timeout(Duration::from_millis(millis), revoked);
-        responder.respond(match ended.run_until_cancelled(watching).await {
+        responder.respond(match watch_cancelled.run_until_cancelled(watching).await {
             Some(Ok(denied)) => Refusal::from(denied).to_answer(id),
+            // The wait has timed out, or was cancelled.
             Some(Err(_)) | None => still_allowed,
         });
     });

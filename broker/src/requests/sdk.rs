@@ -47,7 +47,13 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
     let header: DescribeForSdkRequest<'_> = request.header()?;
     if let Some(expression) = header.exp {
         // Compile the client's filter only to validate it.
-        compile_request_filter(expression, header.exp_type, false, &broker.config.get())?;
+        let is_class_filter = false;
+        compile_request_filter(
+            expression,
+            header.exp_type,
+            is_class_filter,
+            &broker.config.get(),
+        )?;
     }
     // If a topic is created below, the answer waits until it is fsynced and registered with the name servers.
     let durability = broker
@@ -86,7 +92,7 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
             let copy = copy_missing_group(&broker.metadata, &broker.client, group, &caller);
             Handle::current().block_on(copy)?;
         }
-        let created = broker.metadata.group_or_create(group).ok_or_else(|| {
+        let base_settings = broker.metadata.group_or_create(group).ok_or_else(|| {
             let missing = format!(
                 "group {group} does not exist: create it with `mqadmin group create {group}`"
             );
@@ -95,7 +101,7 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
         let settings = broker
             .groups
             .entry(group)
-            .unwrap_or_else(|| (*created).clone().into());
+            .unwrap_or_else(|| (*base_settings).clone().into());
         answer.in_order = settings.extras.consume_message_orderly == Some(true);
         answer.attempts = settings.retry_max_times.max(0).saturating_add(1);
         let backoff =

@@ -148,9 +148,9 @@ impl Service for BrokerService {
         }
         let rights = match access::check(&self.broker, session.source(), &command) {
             Ok(rights) => rights,
-            // Admin tools send a change of users to each member of the set. If it changes the caller's own password, it
-            // may already be in effect here, while this request is still signed with the old password. Let the request
-            // through; its handler checks the rights again.
+            // Admin tools send a change of users to each member of the set. A new password of the caller may thus
+            // already be in effect here, while this request is still signed with the old one. Let the request through;
+            // its handler checks the rights again.
             Err(_) if users::may_be_repeat(&self.broker, &command) => Rights::UNLIMITED,
             Err(refusal) => return answers.answer(command.id(), refusal.to_answer(command.id())),
         };

@@ -161,6 +161,7 @@ impl SettingChange {
         // Deploying or attaching a filter blocks a thread until a filter server answers. These permits limit such
         // threads.
         let permits = broker.peer_permits.semaphore(Peer::FilterServers);
+        let awaits_registration = true;
         Ok(match self {
             Self::Topics { topics, sets } => {
                 let (remark, change) = catalog.set_topics(topics, sets, sender).await?;
@@ -176,12 +177,11 @@ impl SettingChange {
                     false => catalog.delete_placement(&topic, sender).await?,
                 };
                 answer_after(change)
-                    .and_registered(true)
+                    .and_registered(awaits_registration)
                     .and_recorded_in_archive(Removal::Deletion { topic })
             }
-            Self::Groups(groups) => {
-                answer_after(catalog.set_groups(groups, sender).await?).and_registered(true)
-            }
+            Self::Groups(groups) => answer_after(catalog.set_groups(groups, sender).await?)
+                .and_registered(awaits_registration),
             Self::DeleteGroup {
                 group,
                 removes_offsets,

@@ -48,7 +48,11 @@ fn require_rights_on_key(rights: &Rights, name: &str, key: &str) -> Result<(), R
     }
     // A key of `GROUP_GET_LATENCY` may be `queueId@topic@group`.
     let key = match key.split_once('@') {
-        Some((_, rest)) if name == "GROUP_GET_LATENCY" && rest.contains('@') => rest,
+        Some((_queue_id, topic_and_group))
+            if name == "GROUP_GET_LATENCY" && topic_and_group.contains('@') =>
+        {
+            topic_and_group
+        }
         _ => key,
     };
     match key.split_once('@') {

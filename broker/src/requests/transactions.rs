@@ -27,9 +27,8 @@ pub(crate) fn is_commit_or_rollback(command: &Command) -> bool {
 pub(super) fn end(cx: &mut RequestContext<'_, '_>, command: &Command) -> Result<(), Refusal> {
     let (broker, request_id) = (cx.broker, command.id());
     let header: EndTransactionRequest<'_> = command.header()?;
-    let outcome = broker
-        .transactions
-        .end(&header, sdk_peer(command).is_some())?;
+    let is_grpc_client = sdk_peer(command).is_some();
+    let outcome = broker.transactions.end(&header, is_grpc_client)?;
     // As in RocketMQ, the answer to a rollback carries a placeholder remark, and the answer to a commit has none.
     let answer = if header.commit_or_rollback == TRANSACTION_COMMIT {
         success(command)

@@ -56,7 +56,7 @@ fn is_same_period(period_ms: i64, first_ms: i64, second_ms: i64) -> bool {
     first_ms.div_euclid(period_ms) == second_ms.div_euclid(period_ms)
 }
 
-fn oldest_kept_ms(ages: &AgeCalculator, hours: i64) -> i64 {
+fn cutoff_for(ages: &AgeCalculator, hours: i64) -> i64 {
     ages.now_ms.saturating_sub(hours.saturating_mul(HOUR_MS))
 }
 
@@ -132,7 +132,7 @@ impl Retention {
             .ages()
             .map_err(|suspension| Refusal::error(suspension.to_string()))?;
         let low_watermark =
-            self.watermark_at(topic, oldest_kept_ms(&ages, hours), &ages.corrections)?;
+            self.watermark_at(topic, cutoff_for(&ages, hours), &ages.corrections)?;
         Ok(count_below(&self.store, topic, &low_watermark))
     }
 
@@ -171,7 +171,7 @@ impl Retention {
             return;
         };
         let is_restored = self.is_restored();
-        let last = self.rounds.lock().get(&tier).cloned().unwrap_or_default();
+        let last_round = self.rounds.lock().get(&tier).cloned().unwrap_or_default();
         let mut round = Round {
             at_ms: ages.now_ms,
             topics_version: self.topics.version(),
@@ -188,13 +188,14 @@ impl Retention {
             if self.stopping.is_cancelled() {
                 return;
             }
-            let cutoff_ms = oldest_kept_ms(&ages, hours);
-            if let Some(&previous_cutoff_ms) = last.cutoffs_ms.get(&topic)
+            let cutoff_ms = cutoff_for(&ages, hours);
+            if let Some(&previous_cutoff_ms) = last_round.cutoffs_ms.get(&topic)
                 && is_same_period(tier.period_ms(), previous_cutoff_ms, cutoff_ms)
             {
                 round.cutoffs_ms.insert(topic, previous_cutoff_ms);
                 continue;
             }
+            // `remove` raises the topic's low watermark to the cutoff.
             match self.remove(&topic, Some(cutoff_ms), &ages.corrections) {
                 Ok((_, count)) => {
                     log_expiry(&self.log, &topic, count);
@@ -210,7 +211,7 @@ impl Retention {
                 }
             }
         }
-        if let (None, Some(failure)) = (&last.failure, &round.failure) {
+        if let (None, Some(failure)) = (&last_round.failure, &round.failure) {
             tracing::error!("{failure}");
         }
         // Ignore a failure: the cleanup only frees memory, and the next round repeats it.

@@ -52,6 +52,7 @@ impl Retention {
         if !self.topics.contains(topic) {
             return Err(Refusal::no_topic(topic));
         }
+        // The change from `record_purge` ends no earlier in the log than this one, so waiting for it covers both.
         let (_, count) = self.remove(topic, before_ms, &Corrections::default())?;
         // Expired messages can be recovered from the archive for a grace period. `record_purge` ends that period for
         // the purged messages.
@@ -115,7 +116,11 @@ impl Retention {
 
 /// How many messages a topic would lose if its low watermark were raised to `low_watermark`.
 pub(crate) fn count_below(store: &Store, topic: &str, low_watermark: &LowWatermark) -> i64 {
-    let removed =
+    let removed_from_queue =
         |(&id, first): (&i32, &i64)| (first - store.reader().min_offset(topic, id).get()).max(0);
-    low_watermark.first_offsets.iter().map(removed).sum()
+    low_watermark
+        .first_offsets
+        .iter()
+        .map(removed_from_queue)
+        .sum()
 }

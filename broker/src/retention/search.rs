@@ -34,8 +34,9 @@ impl Retention {
         time_ms: i64,
         corrections: &Corrections,
     ) -> Result<LowWatermark, Refusal> {
-        let is_expired_at =
-            |at: i64, stored_ms| corrections.corrected_ms(at..at + 1, stored_ms) < time_ms;
+        let is_expired_at = |log_offset: i64, stored_ms| {
+            corrections.corrected_ms(log_offset..log_offset + 1, stored_ms) < time_ms
+        };
         let is_expired = |message: &MessageView| {
             is_expired_at(message.physical_offset(), message.store_timestamp())
         };
@@ -53,7 +54,7 @@ impl Retention {
         let mut below = dispatched.min(self.store.log().dispatch_limit()).get();
         // A message with a store time in this range must be kept, even if expired messages follow it. A store time in
         // the future does not protect a message.
-        let unexpired = time_ms..=self.clock.now_ms();
+        let unexpired_times = time_ms..=self.clock.now_ms();
         let mut expired_ranges = Vec::new();
         // Phase 1: find each queue's expired prefix, and lower `below` to the earliest message that any queue keeps.
         for queue in self.store.queues().of_topic(topic) {
@@ -68,7 +69,7 @@ impl Retention {
                     .positions
                     .first_offset_at_or_after(topic, id, time_ms)?;
                 let on_disk = start.max(queue.min_offset())..end;
-                end = self.first_unexpired(topic, id, on_disk, &unexpired)?;
+                end = self.first_unexpired(topic, id, on_disk, &unexpired_times)?;
                 if !corrections.is_empty() {
                     end = self.partition_point(topic, id, start..end, is_expired)?;
                 }
@@ -81,7 +82,7 @@ impl Retention {
         // newest message has not expired.
         if let Some(unexpired_segment) = segments
             .iter()
-            .find(|segment| segment.to <= below && unexpired.contains(&segment.last_ms))
+            .find(|segment| segment.to <= below && unexpired_times.contains(&segment.last_ms))
         {
             below = unexpired_segment.from;
         }
@@ -96,14 +97,15 @@ impl Retention {
         // the queues in which the watermark hides messages, here or on a slave.
         let mut first_offsets = BTreeMap::new();
         for (id, offsets) in expired_ranges {
-            let first = self.partition_point(topic, id, offsets.clone(), |message| {
+            let first_kept = self.partition_point(topic, id, offsets.clone(), |message| {
                 message.physical_offset() < below
             })?;
-            if first > offsets.start
+            let hides_messages_here = first_kept > offsets.start;
+            if hides_messages_here
                 || have_deleted_messages_expired
-                    && first > self.low_watermarks.first_queue_offset(topic, id)
+                    && first_kept > self.low_watermarks.first_queue_offset(topic, id)
             {
-                first_offsets.insert(id, first);
+                first_offsets.insert(id, first_kept);
             }
         }
         Ok(LowWatermark {
@@ -113,22 +115,22 @@ impl Retention {
         })
     }
 
-    /// The first of `offsets` whose store time is in `unexpired`, or `offsets.end`. Walks from the start in growing
-    /// steps, and so needs no sorted times. It can miss a run of unexpired messages only if that run is much shorter
-    /// than the expired run before it.
+    /// The first of `offsets` whose store time is in `unexpired_times`, or `offsets.end`. Walks from the start in
+    /// growing steps, and so needs no sorted times. It can miss a run of unexpired messages only if that run is much
+    /// shorter than the expired run before it.
     fn first_unexpired(
         &self,
         topic: &str,
         queue_id: i32,
         mut offsets: Range<i64>,
-        unexpired: &RangeInclusive<i64>,
+        unexpired_times: &RangeInclusive<i64>,
     ) -> Result<i64, Refusal> {
         let reader = self.store.reader();
         let mut passed = 0;
         while !offsets.is_empty() {
             let probe = (offsets.start + passed / STRIDE_DIVISOR).min(offsets.end - 1);
             let stored_ms = reader.store_time(topic, queue_id, QueueOffset(probe))?;
-            if stored_ms.is_some_and(|stored_ms| unexpired.contains(&stored_ms)) {
+            if stored_ms.is_some_and(|stored_ms| unexpired_times.contains(&stored_ms)) {
                 // The answer is at or before the probe. Walk the skipped offsets again, in small steps.
                 offsets.end = probe;
                 passed = 0;

@@ -83,7 +83,7 @@ fn murmur3_low64(data: &[u8]) -> u64 {
     const C2: u64 = 0x4cf5_ad43_2745_937f;
     let mix1 = |k: u64| k.wrapping_mul(C1).rotate_left(31).wrapping_mul(C2);
     let mix2 = |k: u64| k.wrapping_mul(C2).rotate_left(33).wrapping_mul(C1);
-    let word = |part: &[u8]| {
+    let little_endian = |part: &[u8]| {
         part.iter()
             .rev()
             .fold(0u64, |sum, &b| (sum << 8) | u64::from(b))
@@ -94,20 +94,20 @@ fn murmur3_low64(data: &[u8]) -> u64 {
     let tail = blocks.remainder();
     for block in blocks {
         let (low, high) = block.split_at(8);
-        h1 = (h1 ^ mix1(word(low)))
+        h1 = (h1 ^ mix1(little_endian(low)))
             .rotate_left(27)
             .wrapping_add(h2)
             .wrapping_mul(5)
             .wrapping_add(0x52dc_e729);
-        h2 = (h2 ^ mix2(word(high)))
+        h2 = (h2 ^ mix2(little_endian(high)))
             .rotate_left(31)
             .wrapping_add(h1)
             .wrapping_mul(5)
             .wrapping_add(0x3849_5ab5);
     }
     let (low, high) = tail.split_at(tail.len().min(8));
-    h2 ^= mix2(word(high));
-    h1 ^= mix1(word(low));
+    h2 ^= mix2(little_endian(high));
+    h1 ^= mix1(little_endian(low));
     h1 ^= data.len() as u64;
     h2 ^= data.len() as u64;
     h1 = h1.wrapping_add(h2);
@@ -158,6 +158,7 @@ mod tests {
     #[test]
     fn parameters_equal_the_recorded_ones() {
         for row in rows("bloom-params.tsv") {
+            // The columns are the error rate, the expected names, `k` and `m`.
             let number = |i: usize| row[i].parse::<i32>();
             let (Ok(rate), Ok(expected)) = (number(0), number(1)) else {
                 panic!("{row:?}")

@@ -90,9 +90,12 @@ impl RegisteredFilters {
         before: StoredBefore,
     ) -> Result<Self, AtomicFileError> {
         let broker_config = &config.broker;
-        let expected =
+        let expected_consumers =
             i32::try_from(broker_config.expect_consumer_num_use_filter).unwrap_or(i32::MAX);
-        let bloom = BloomParameters::new(broker_config.max_error_rate_of_bloom_filter, expected);
+        let bloom = BloomParameters::new(
+            broker_config.max_error_rate_of_bloom_filter,
+            expected_consumers,
+        );
         let file = SavedFile::new(root, "consumerFilter.json");
         let saved = file
             .read(ConsumerFilterTable::from_json)?
@@ -304,9 +307,9 @@ impl RegisteredFilters {
                 continue;
             }
             in_use.insert(subscription.topic.clone());
-            let before = version_of(&topics, group, subscription);
+            let old_version = version_of(&topics, group, subscription);
             self.register(&mut topics, group, subscription, now_ms);
-            if version_of(&topics, group, subscription) != before {
+            if version_of(&topics, group, subscription) != old_version {
                 changed.push(subscription);
             }
         }
@@ -326,9 +329,9 @@ impl RegisteredFilters {
         let existing = topics
             .get(&subscription.topic)
             .and_then(|groups| groups.get(group));
-        let before = existing.map_or(0, |existing| ENTRY_BYTES + existing.selector.bytes);
-        let after = ENTRY_BYTES + compiled_bytes(&subscription.sub_string);
-        after <= before || self.bytes.get() + after - before <= MAX_TOTAL_BYTES
+        let old_bytes = existing.map_or(0, |existing| ENTRY_BYTES + existing.selector.bytes);
+        let new_bytes = ENTRY_BYTES + compiled_bytes(&subscription.sub_string);
+        new_bytes <= old_bytes || self.bytes.get() + new_bytes - old_bytes <= MAX_TOTAL_BYTES
     }
 
     /// Adds a group's filter, or updates it from a newer subscription version. The same version only revives a dead
@@ -365,9 +368,10 @@ impl RegisteredFilters {
             }
             return;
         }
-        let same = existing.data.expression.as_deref() == Some(&subscription.sub_string)
+        let is_same_expression = existing.data.expression.as_deref()
+            == Some(&subscription.sub_string)
             && existing.data.expression_type.as_deref() == Some(&subscription.expression_type);
-        if same {
+        if is_same_expression {
             existing.data.client_version = version;
             existing.mark_alive();
         } else if let Ok(filter) = new_filter() {
@@ -508,7 +512,7 @@ mod tests {
         RegisteredFilters::load(root, &BrokerConfig::default(), now_ms, before).unwrap()
     }
 
-    fn beat(filters: &RegisteredFilters, all: &[SubscriptionData], now_ms: i64) {
+    fn heartbeat(filters: &RegisteredFilters, all: &[SubscriptionData], now_ms: i64) {
         filters.heartbeat("G", all.iter(), now_ms);
     }
 
@@ -516,27 +520,27 @@ mod tests {
     fn a_newer_subscription_replaces_the_filter_and_a_missing_one_disables_it() {
         let folder = tempfile::tempdir().unwrap();
         let filters = filters(folder.path(), 0);
-        beat(&filters, &[subscription("T", "a > 1", 5)], 10);
-        beat(&filters, &[subscription("T", "a > 2", 5)], 20);
+        heartbeat(&filters, &[subscription("T", "a > 1", 5)], 10);
+        heartbeat(&filters, &[subscription("T", "a > 2", 5)], 20);
         let data = filters.get("T", "G").unwrap();
         assert_eq!(
             (data.expression.as_deref(), data.born_time),
             (Some("a > 1"), 10)
         );
-        beat(&filters, &[subscription("T", "a > 2", 6)], 30);
+        heartbeat(&filters, &[subscription("T", "a > 2", 6)], 30);
         let data = filters.get("T", "G").unwrap();
         assert_eq!(
             (data.expression.as_deref(), data.born_time),
             (Some("a > 2"), 30)
         );
-        beat(&filters, &[subscription("T2", "b = 1", 7)], 40);
+        heartbeat(&filters, &[subscription("T2", "b = 1", 7)], 40);
         assert!(filters.get("T", "G").unwrap().is_dead());
-        beat(&filters, &[subscription("T", "a > 2", 6)], 50);
+        heartbeat(&filters, &[subscription("T", "a > 2", 6)], 50);
         assert!(!filters.get("T", "G").unwrap().is_dead());
-        beat(&filters, &[subscription("T", "a >", 8)], 60);
+        heartbeat(&filters, &[subscription("T", "a >", 8)], 60);
         assert!(
             filters.get("T", "G").is_none(),
-            "one that does not compile goes"
+            "an expression that does not compile leaves the group without a filter"
         );
     }
 
@@ -544,9 +548,10 @@ mod tests {
     fn filters_read_from_the_file_are_disabled_and_the_oldest_are_dropped() {
         let folder = tempfile::tempdir().unwrap();
         let first = filters(folder.path(), 0);
-        beat(&first, &[subscription("T", "a > 1", 5)], 10);
+        heartbeat(&first, &[subscription("T", "a > 1", 5)], 10);
         first.save(20, 1000);
         let second = filters(folder.path(), 100_000);
+        // The filter counts as dead since `DEAD_BEFORE_START_MS` before the start, and is removed 1000 ms after that.
         assert_eq!(second.get("T", "G").unwrap().dead_time, 70_000);
         second.save(71_001, 1000);
         assert!(second.is_empty());
@@ -556,14 +561,17 @@ mod tests {
         other.broker.expect_consumer_num_use_filter = 64;
         let before = StoredBefore::default();
         let third = RegisteredFilters::load(folder.path(), &other, 0, before).unwrap();
-        assert!(third.is_empty(), "bits of other parameters");
+        assert!(
+            third.is_empty(),
+            "a file with other bloom parameters is ignored"
+        );
     }
 
     #[test]
     fn a_stored_filter_that_does_not_compile_is_left_out_alone() {
         let folder = tempfile::tempdir().unwrap();
         let first = filters(folder.path(), 0);
-        beat(
+        heartbeat(
             &first,
             &[
                 subscription("T", "a > 1", 5),
@@ -572,7 +580,7 @@ mod tests {
             10,
         );
         first.save(20, 1000);
-        // RocketMQ, and older releases, read this as `a > 1`.
+        // Write a misspelt `and`. RocketMQ, and older releases, read that expression as `a > 1`.
         let path = folder.path().join("config/consumerFilter.json");
         let text = std::fs::read_to_string(&path).unwrap();
         std::fs::write(&path, text.replace("a > 1", "a > 1 adn a > 100")).unwrap();
@@ -581,7 +589,7 @@ mod tests {
         assert!(second.get("T2", "G").is_some());
     }
 
-    fn dispatched(filters: &RegisteredFilters, store_timestamp: i64) {
+    fn dispatch_message(filters: &RegisteredFilters, store_timestamp: i64) {
         let record = DispatchRecord {
             topic: "T",
             queue_id: 0,
@@ -600,7 +608,7 @@ mod tests {
         filters.bits_of(&record, &mut Vec::new());
     }
 
-    fn bits_after(filters: &RegisteredFilters, expression: &str) -> Option<i64> {
+    fn valid_after_ms(filters: &RegisteredFilters, expression: &str) -> Option<i64> {
         let selector = selector_of(expression).unwrap();
         let bits = filters.stored_bits("T", "G", &selector);
         bits.map(|bits| bits.valid_after_ms)
@@ -610,14 +618,18 @@ mod tests {
     fn stored_bits_are_used_only_for_messages_newer_than_the_filter() {
         let folder = tempfile::tempdir().unwrap();
         let first = filters(folder.path(), 0);
-        dispatched(&first, 5_000);
+        dispatch_message(&first, 5_000);
         // The clock was set back since that message.
-        beat(&first, &[subscription("T", "a > 1", 5)], 1_000);
-        assert_eq!(bits_after(&first, "a > 1"), Some(5_000));
-        assert_eq!(bits_after(&first, "a > 2"), None, "not what is registered");
-        beat(&first, &[subscription("T", "a > 1", 6)], 9_000);
+        heartbeat(&first, &[subscription("T", "a > 1", 5)], 1_000);
+        assert_eq!(valid_after_ms(&first, "a > 1"), Some(5_000));
         assert_eq!(
-            bits_after(&first, "a > 1"),
+            valid_after_ms(&first, "a > 2"),
+            None,
+            "not what is registered"
+        );
+        heartbeat(&first, &[subscription("T", "a > 1", 6)], 9_000);
+        assert_eq!(
+            valid_after_ms(&first, "a > 1"),
             Some(5_000),
             "still the same filter"
         );
@@ -631,7 +643,7 @@ mod tests {
             };
             let config = BrokerConfig::default();
             let again = RegisteredFilters::load(folder.path(), &config, 9_500, before).unwrap();
-            assert_eq!(bits_after(&again, "a > 1"), Some(expected));
+            assert_eq!(valid_after_ms(&again, "a > 1"), Some(expected));
         }
     }
 }

@@ -52,10 +52,16 @@ mod tests {
             generation: 0,
         };
         assert!(bits.rule_out(&unit(101, &[0, 0])));
-        assert!(bits.rule_out(&unit(101, &[1, 0])), "one bit of two");
-        assert!(!bits.rule_out(&unit(101, &[1, 2])), "both");
-        assert!(!bits.rule_out(&unit(100, &[0, 0])), "not after the birth");
-        assert!(!bits.rule_out(&unit(101, &[])), "never computed");
-        assert!(!bits.rule_out(&unit(101, &[0])), "of other parameters");
+        assert!(bits.rule_out(&unit(101, &[1, 0])), "bit 9 is not set");
+        assert!(!bits.rule_out(&unit(101, &[1, 2])), "bits 0 and 9 are set");
+        assert!(
+            !bits.rule_out(&unit(100, &[0, 0])),
+            "the message is too old"
+        );
+        assert!(!bits.rule_out(&unit(101, &[])), "no bitmap was computed");
+        assert!(
+            !bits.rule_out(&unit(101, &[0])),
+            "the bitmap has another length"
+        );
     }
 }

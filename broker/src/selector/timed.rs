@@ -59,9 +59,10 @@ impl MessageFilter for DeadlineFilter<'_, '_> {
     }
 
     fn matches_record(&mut self, record: &[u8]) -> bool {
-        if self.evaluated > 0
+        let is_check_due = self.evaluated > 0
             && (self.evaluated.is_power_of_two()
-                || self.evaluated.is_multiple_of(RECORDS_PER_CHECK))
+                || self.evaluated.is_multiple_of(RECORDS_PER_CHECK));
+        if is_check_due
             && Instant::now() >= self.deadline
             && let Ok(message) = RecordRef::parse_slice(record)
         {

@@ -46,7 +46,7 @@ impl ArchiveAudit {
 
     /// Audits the master's log up to `confirmed`, including records that are not in the consume queues yet. A full disk
     /// can stall dispatch to the queues, but the broker still deletes log files once the record of their archiving is
-    /// confirmed, so the audit must have seen that record.
+    /// confirmed. The audit must have seen that record by then.
     pub(super) fn read_log(&mut self, master: &Broker, confirmed: i64) {
         let log = master.store.log();
         if confirmed > self.position {
@@ -129,8 +129,8 @@ impl ArchiveAudit {
         self.objects.names().iter().filter_map(segment_of).collect()
     }
 
-    /// Panics if a needed object is missing, or if a message below `expired_below`, up to which some broker has deleted
-    /// its log, is not archived.
+    /// Panics if a needed object is missing, or if a message below `expired_below` is not archived. Some broker has
+    /// deleted its log up to that offset.
     pub(super) fn check(&self, expired_below: i64) {
         assert_eq!(
             self.unarchived.range(..expired_below).next(),
@@ -187,14 +187,16 @@ async fn verify(broker: Arc<Broker>, audit: Shared<ArchiveAudit>) {
     let status = archiver.status();
     log_event(format_args!("{status:?}"));
     let is_complete = audit.get().unarchived.is_empty();
+    let removes_orphans = true;
     if !is_complete
         || status.awaiting_deletion > 0
         || status.problem.is_some()
-        || archiver.orphans(true).await.is_err()
+        || archiver.orphans(removes_orphans).await.is_err()
     {
         return;
     }
-    let verified = archiver.verify(None, None).await.unwrap();
+    let (only_topic, after_page) = (None, None);
+    let verified = archiver.verify(only_topic, after_page).await.unwrap();
     assert_eq!(verified.faults, []);
     assert!(status.topics.iter().all(|topic| topic.lost_messages == 0));
     let mut audit = audit.get();

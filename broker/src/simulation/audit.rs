@@ -24,6 +24,7 @@ use super::tables::{assert_same, render_tables};
 
 #[derive(Default)]
 pub(super) struct Audit {
+    /// The log offset up to which records have been audited.
     position: i64,
     /// The offset range and bytes of the last audited record. Every later master must have the same record.
     last_record: Option<(Range<i64>, Vec<u8>)>,
@@ -137,7 +138,8 @@ impl Audit {
             );
             // A delayed message that was acknowledged before its topic's deletion must not arrive after that deletion.
             // The store time is converted to simulation time, allowing for clock skew.
-            let is_deleted = model.removals_since(topic, 0).any(|removal| {
+            let arrived_after_deletion = model.removals_since(topic, 0).any(|removal| {
+                // A `promise` ends when the send was answered.
                 let was_acknowledged_before = message
                     .promise
                     .as_ref()
@@ -149,8 +151,8 @@ impl Audit {
                         < Some(record.store_timestamp() - START_MS - model.clock_error_ms())
             });
             assert!(
-                !is_deleted,
-                "message {number} reaches a later topic of its name"
+                !arrived_after_deletion,
+                "message {number} reaches its topic after the topic was deleted"
             );
         } else if let Some(group) = GROUPS
             .into_iter()

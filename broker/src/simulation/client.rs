@@ -57,6 +57,7 @@ pub(super) struct Client {
     pub(super) rng: Rng,
     pub(super) connection: Connection,
     pool: minimq_remoting::Client,
+    /// The broker's index within its set. [`Self::node`] is its index in the network.
     host: usize,
     serialize: SerializeType,
 }
@@ -123,7 +124,7 @@ impl Client {
         self.model.get().master == Some(self.host)
     }
 
-    /// Sends a request as the administrator. It is queued at once, before the future is polled, so calls made without
+    /// Sends a request as the administrator. The request is queued before the future is polled, so calls made without
     /// an `await` between them reach the broker in one read, in order.
     pub(super) fn call(&self, request: Command) -> impl Future<Output = Answer> + use<> {
         self.call_as(ACCOUNT, request)

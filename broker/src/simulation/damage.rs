@@ -88,13 +88,13 @@ pub(super) struct RecordAtRisk {
     topic: String,
     queue_id: i32,
     queue_offset: QueueOffset,
-    /// The log offset of a byte of its body.
+    /// The log offset of the second byte of the record's body.
     pub(super) body_byte_offset: u64,
     pub(super) is_of_journal: bool,
 }
 
 impl RecordAtRisk {
-    /// The records with a body in the log file that begins at `base`.
+    /// The records with a body of at least two bytes in the log file that begins at `base`.
     pub(super) fn all_in(file: &[u8], base: u64) -> Vec<Self> {
         let mut records = Vec::new();
         let mut at = 0;

@@ -47,7 +47,7 @@ pub(super) const BROKER_FAULTS: [Fault; 9] = [
     damage_journal_record,
 ];
 
-/// Faults that are always enabled for a set whose master is elected.
+/// Faults that are always enabled for an elected set.
 pub(super) const ELECTION_FAULTS: [Fault; 4] =
     [isolate_master, isolate_master, suspect_master, stall];
 
@@ -266,6 +266,7 @@ fn fill_disk(set: &mut SimulatedSet) {
     };
     let disk = &set.hosts[host].disk;
     let space = disk.space(set.hosts[host].root()).unwrap();
+    // Leave room for up to three log files. A quarter of the time, leave none.
     let free = set
         .rng
         .u64(..4 * LOG_FILE_SIZE)
@@ -286,10 +287,13 @@ fn damage_journal_record(set: &mut SimulatedSet) {
         return;
     }
     host.kill();
-    let base = (end - 1) / LOG_FILE_SIZE * LOG_FILE_SIZE;
-    let bytes = host.disk.content(&host.log_file_at(base)).unwrap();
-    let mut records = RecordAtRisk::all_in(&bytes, base);
-    records.retain(|victim| victim.is_of_journal);
+    let last_file_start = (end - 1) / LOG_FILE_SIZE * LOG_FILE_SIZE;
+    let bytes = host
+        .disk
+        .content(&host.log_file_at(last_file_start))
+        .unwrap();
+    let mut records = RecordAtRisk::all_in(&bytes, last_file_start);
+    records.retain(|record| record.is_of_journal);
     let last = records.last().filter(|_| set.rng.bool());
     if let Some(victim) = last.or(set.rng.choice(&records)) {
         host.damage_log(victim.body_byte_offset);
@@ -328,7 +332,7 @@ pub(super) fn damage_file(set: &mut SimulatedSet) {
         let records = RecordAtRisk::all_in(&host.disk.content(&file).unwrap(), base.get() as u64);
         let confirmed = records
             .into_iter()
-            .filter(|victim| victim.log_offset < set.audit.position());
+            .filter(|record| record.log_offset < set.audit.position());
         host.records_at_risk.extend(confirmed);
     }
     let at = damage.apply(&host.disk, &path, &mut set.rng);
@@ -420,8 +424,8 @@ fn heal_random_fault(set: &mut SimulatedSet) {
 
 /// Fills the master's disk, and panics unless its cleaner then frees space. Pending messages, such as timers, must not
 /// prevent the cleanup.
-pub(super) fn fill_disk_until_cleaned(world: &mut World, index: usize) {
-    let set = &mut world.sets[index];
+pub(super) fn fill_disk_until_cleaned(world: &mut World, set_index: usize) {
+    let set = &mut world.sets[set_index];
     let Some(host) = set.master() else { return };
     let log = set.hosts[host].broker().store.log().clone();
     if log.max_offset().get() - log.min_offset().get()
@@ -433,47 +437,48 @@ pub(super) fn fill_disk_until_cleaned(world: &mut World, index: usize) {
     let space = disk.space(set.hosts[host].root()).unwrap();
     set.hosts[host].set_capacity(Some(space.total - space.free + 2 * LOG_FILE_SIZE));
     set.log_event(format!("the disk of {host} gets no larger"));
-    let first = log.min_offset();
+    let min_offset_before = log.min_offset();
     for _ in 0..20 {
-        (0..6).for_each(|_| world.start_at_master(index, actors::SEND));
+        (0..6).for_each(|_| world.start_at_master(set_index, actors::SEND));
         world.tick();
     }
-    world.poll_until_done(index, |world| {
-        let set = &mut world.sets[index];
+    world.poll_until_done(set_index, |world| {
+        let set = &mut world.sets[set_index];
         set.hosts[host].broker().store.cleaner().clean_now();
         run_cleaner(set, host);
-        let is_full = set.master() == Some(host) && log.min_offset() == first;
+        let is_full = set.master() == Some(host) && log.min_offset() == min_offset_before;
         is_full.then(|| format!("the disk of {host} stays full"))
     });
-    let set = &mut world.sets[index];
+    let set = &mut world.sets[set_index];
     set.hosts[host].set_capacity(None);
     if set.hosts[host].is_up() {
         set.hosts[host].broker().store.cleaner().check_disks();
     }
 }
 
-pub(super) fn wait_for_three_copies(world: &mut World, index: usize) {
-    world.poll_until_done(index, |world| {
-        (!world.sets[index].has_three_copies()).then(|| "a member never gets in sync".to_owned())
+pub(super) fn wait_for_three_copies(world: &mut World, set_index: usize) {
+    world.poll_until_done(set_index, |world| {
+        (!world.sets[set_index].has_three_copies())
+            .then(|| "a member never gets in sync".to_owned())
     });
 }
 
 /// Replaces the master by an empty member, and lets its successor hand over once that member is in sync.
-pub(super) fn replace_master(world: &mut World, index: usize) {
-    wait_for_three_copies(world, index);
-    let set = &mut world.sets[index];
+pub(super) fn replace_master(world: &mut World, set_index: usize) {
+    wait_for_three_copies(world, set_index);
+    let set = &mut world.sets[set_index];
     let Some(host) = set.master() else { return };
     set.log_event(format!("the master {host} is replaced by an empty member"));
     set.hosts[host].replace_with_empty_machine();
     set.hosts[host].start();
-    wait_for_three_copies(world, index);
-    let epoch_of = |world: &World| world.sets[index].committed().epoch;
+    wait_for_three_copies(world, set_index);
+    let epoch_of = |world: &World| world.sets[set_index].committed().epoch;
     let epoch = epoch_of(world);
-    hand_over(&mut world.sets[index]);
-    world.poll_until_done(index, |world| {
+    hand_over(&mut world.sets[set_index]);
+    world.poll_until_done(set_index, |world| {
         (epoch_of(world) == epoch).then(|| "the master never hands over".to_owned())
     });
-    let set = &world.sets[index];
+    let set = &world.sets[set_index];
     set.log_event(format!("the master is now {:?}", set.master()));
 }
 
@@ -525,9 +530,9 @@ pub(super) fn elect_if_none_is_in_sync(set: &mut SimulatedSet) {
     });
 }
 
-/// A slave that has lost its epochs cannot prove that its log is of this set if the master has deleted all that they
-/// had in common, or if the logs differ by more than one file. It keeps its log, and asks for an empty store. An
-/// operator follows that advice.
+/// Acts as the operator who gives a slave the empty store that it asks for. A slave asks if it has lost its epochs and
+/// cannot prove that its log is of this set: the master has deleted the part that both logs had in common, or the logs
+/// differ by more than one file.
 pub(super) fn replace_slaves_that_lost_their_epochs(set: &mut SimulatedSet) {
     for id in 0..set.hosts.len() {
         let host = &mut set.hosts[id];

@@ -70,11 +70,11 @@ impl FilterRunner for SimulatedFilterServer {
         _: Purpose,
     ) -> BoxFuture<'a, Result<Evaluation, EvaluationError>> {
         let module = self.0.get().scenario.filter;
-        let count = messages
+        let count_within_budget = messages
             .len()
             .min(BATCH_TIME.div_duration_f32(module.cost) as usize);
         let verdict = |message| module.verdict(number_of(message).unwrap());
-        let verdicts = Vec::from_iter(messages[..count].iter().map_while(verdict));
+        let verdicts = Vec::from_iter(messages[..count_within_budget].iter().map_while(verdict));
         Box::pin(async move {
             tokio::time::sleep(module.cost * verdicts.len().max(1) as u32).await;
             if !self.is_available() {
@@ -82,7 +82,7 @@ impl FilterRunner for SimulatedFilterServer {
                 return Err(EvaluationError::NoServer("it is away".to_owned()));
             }
             Ok(Evaluation {
-                failure: (verdicts.len() < count).then(|| "it traps".to_owned()),
+                failure: (verdicts.len() < count_within_budget).then(|| "it traps".to_owned()),
                 verdicts,
                 log: Bytes::new(),
                 mismatches: None,

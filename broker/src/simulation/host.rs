@@ -76,8 +76,8 @@ pub(super) struct Host {
     /// A real folder for the files in `config/`, which bypass the simulated disk.
     folder: TempDir,
     pub(super) disk: SimulatedDisk,
-    /// The name server on this machine, if it is a whole node. Every fault of the machine hits it too, except a full
-    /// disk: the limits here are smaller than the slack of the Raft log.
+    /// The name server, if the machine runs one as in `minimq node`. Every fault of the machine hits it too, except a
+    /// full disk: the simulated capacities are smaller than the Raft log's growth between two compactions.
     pub(super) name_server: Option<Shared<NameServer>>,
     /// An earlier state of the machine, to which a fault may roll back.
     snapshot: Option<Snapshot>,
@@ -106,7 +106,7 @@ struct Process {
     /// Declared first, so that the tasks are dropped before the broker.
     runtime: Runtime,
     broker: Arc<Broker>,
-    /// Opaque state that `deliver_round`, the delivery of delayed messages, carries from one call to the next.
+    /// When the current backlog of due timers began. `deliver_round` carries this from one call to the next.
     timers_busy_since: Option<Instant>,
 }
 
@@ -193,6 +193,7 @@ impl Host {
         }
     }
 
+    /// The broker's endpoint in the simulated network.
     pub(super) fn node(&self) -> usize {
         self.scenario.first_node + self.id
     }
@@ -204,12 +205,8 @@ impl Host {
                 sources.set_key("minInSyncReplicas", "2");
                 // Vary `quickFailover` between brokers and between restarts: each start reads another bit of a random
                 // mask.
-                let is_quick = self
-                    .scenario
-                    .quick_failover_bits
-                    .rotate_left(self.start_count * 3 + self.id as u32)
-                    % 2
-                    == 1;
+                let rotation = self.start_count * 3 + self.id as u32;
+                let is_quick = self.scenario.quick_failover_bits.rotate_left(rotation) % 2 == 1;
                 sources.set_key("quickFailover", &is_quick.to_string());
                 "SYNC_MASTER"
             }
@@ -253,8 +250,8 @@ impl Host {
         }
         sources.set_key("namesrvAddr", &name_servers::addresses().join(";"));
         self.apply_scenario_settings(&mut sources);
-        // Only broker 1 checks open transactions often. On the others, an uncommitted message is still in its original
-        // log file when retention wants to delete that file, so both cases are covered.
+        // Only broker 1 checks open transactions often. The others cover the case that an uncommitted message is still
+        // in its original log file when retention wants to delete that file.
         let interval = if self.id == 1 { "1000" } else { "12000" };
         sources.set_key("transactionCheckInterval", interval);
         sources.set_key("archiveGraceMillis", &ARCHIVE_GRACE_MS.to_string());
@@ -366,7 +363,7 @@ impl Host {
             filter_runner: Some(Arc::new(SimulatedFilterServer(self.model.clone()))),
         };
         let broker = assemble(parts, overrides);
-        // The simulated call completes at once.
+        // Ask the name servers whether the cluster has a catalog. The simulated call completes at once.
         broker.catalog.probe().now_or_never().unwrap();
         let _ = broker.replication.maintain_journal();
         if settings.is_slave() {
@@ -425,7 +422,8 @@ impl Host {
             // flush skip this, so that a power cut can fall between an append and its flush.
             if !self.scenario.relies_on_flush() {
                 self.syncs.advance(&broker.store);
-                let _ = internal::do_background_work(&broker.store, false);
+                let writes_checkpoint = false;
+                let _ = internal::do_background_work(&broker.store, writes_checkpoint);
             }
         });
         let expired_below = self.model.get().expiry.log_offset;
@@ -449,7 +447,8 @@ impl Host {
             runtime, broker, ..
         } = self.process.as_ref().unwrap();
         let _entered = runtime.enter();
-        internal::do_background_work(&broker.store, true).unwrap();
+        let writes_checkpoint = true;
+        internal::do_background_work(&broker.store, writes_checkpoint).unwrap();
     }
 
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
@@ -475,7 +474,7 @@ impl Host {
         }) = self.process.take()
         {
             drop(runtime);
-            // Drop the callbacks that wait for slaves. They hold the log, which holds them, so both would leak.
+            // Drop the callbacks that wait for slaves. They and the log hold each other, so both would leak.
             broker.slaves.close_all();
         }
     }

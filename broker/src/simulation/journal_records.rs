@@ -2,12 +2,12 @@
 
 use minimq_journal::{Change, Record, RecordKind};
 
-/// The changes in the body of a record that is no part of a snapshot.
+/// The changes in the body of a record that is not part of a snapshot.
 pub(super) fn changes_in(body: &[u8]) -> Vec<Change> {
     changes_of_kind(RecordKind::Changes, body)
 }
 
-/// The changes in the body of a record that is a part of a snapshot.
+/// The changes in the body of a record that is part of a snapshot.
 pub(super) fn changes_in_snapshot(body: &[u8]) -> Vec<Change> {
     changes_of_kind(RecordKind::SnapshotPart, body)
 }

@@ -41,14 +41,15 @@ pub(super) fn run(mut world: World) {
     let mut stored = Vec::new();
     for _ in 0..ROUNDS {
         stored.extend((0..rng.usize(1..120)).map(|_| append(&store, rng)));
-        // Write a checkpoint: the store can detect vanished records only if the checkpoint covers them.
-        internal::do_background_work(&store, true).unwrap();
+        // The store can detect vanished records only if a checkpoint covers them.
+        let writes_checkpoint = true;
+        internal::do_background_work(&store, writes_checkpoint).unwrap();
         if rng.bool() {
             log_event("it stops");
             store.close().unwrap();
         }
         disk = internal::disk_after_kill(&disk);
-        let touched = damage_file(&disk, rng);
+        let damaged_range = damage_file(&disk, rng);
         let Some(opened) = open(&disk) else {
             return;
         };
@@ -59,12 +60,15 @@ pub(super) fn run(mut world: World) {
             assert!(stored.contains(message), "{message:?} is wrong");
         }
         for lost in stored.extract_if(.., |message| !served.contains(message)) {
-            let is_touched =
-                lost.log_range.start < touched.end && touched.start < lost.log_range.end;
-            assert!(is_touched, "{lost:?} is lost with {touched:?}");
+            let is_touched = lost.log_range.start < damaged_range.end
+                && damaged_range.start < lost.log_range.end;
+            assert!(
+                is_touched,
+                "{lost:?} is lost, but the damage is at {damaged_range:?}"
+            );
             assert!(
                 reports_loss_of(&store, &lost),
-                "{lost:?} is lost in silence"
+                "{lost:?} is lost, but the store does not report it"
             );
         }
         // When the start or end of the log is lost, the store leaves a file in its folder `cut`, and reports the loss
@@ -169,7 +173,8 @@ fn damage_file(disk: &SimulatedDisk, rng: &mut Rng) -> Range<i64> {
 /// Scans the log for damage, as a broker does soon after startup, and declares the damaged ranges lost, since no
 /// replica can repair them.
 fn scrub(store: &Store) {
-    internal::do_background_work(store, false).unwrap();
+    let writes_checkpoint = false;
+    internal::do_background_work(store, writes_checkpoint).unwrap();
     let mut pass = ScrubPass::begin(store);
     while !pass.is_finished() {
         pass.advance(store, LOG_FILE_SIZE).unwrap();

@@ -48,7 +48,7 @@ impl LowWatermarkAudit {
                         });
                         assert!(
                             agrees,
-                            "{low_watermark:?} of {topic} hides half of the message at {}",
+                            "{low_watermark:?} of {topic}: its two boundaries disagree on the message at {}",
                             kept.log_offset
                         );
                     }
@@ -75,14 +75,14 @@ pub(super) fn check_queues(broker: &Broker) {
             let first = log_offset_of(queue.min_offset());
             assert!(
                 first.is_none_or(|at| at >= low_watermark),
-                "{topic} shows {first:?} below its floor {low_watermark}"
+                "{topic} shows {first:?} below its low watermark {low_watermark}"
             );
             // The entry before the queue's start must be below the watermark or in a deleted log file. If there is no
             // such entry, the assertion holds because `None` is less than any `Some`.
             let hidden = log_offset_of(queue.min_offset() - 1);
             assert!(
                 hidden < Some(low_watermark.max(log_start)),
-                "{topic} hides {hidden:?} above its floor {low_watermark}"
+                "{topic} hides {hidden:?} above its low watermark {low_watermark}"
             );
         }
     }

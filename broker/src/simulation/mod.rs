@@ -18,7 +18,7 @@
 //! | `rollback` | disks that are restored from snapshots |
 //! | `outdated_slaves` | slaves that are behind their master, in scripted runs |
 //! | `sickness` | slow or hung disks, and one-way links |
-//! | `overlap` | faults that overlap, after which two members have to go on |
+//! | `overlap` | faults that overlap, after which the set has to work with two members |
 //! | `cluster` | two broker sets with a catalog |
 //! | `lone_store` | damage in a store without replicas |
 //!
@@ -132,8 +132,9 @@ fn run(seed: u64, test: SimulationTest) -> Vec<String> {
     });
     let (outcome, history) = thread.join().unwrap();
     if outcome.is_err() {
-        let shown = std::env::var("MINIMQ_HISTORY").map_or(40, |lines| lines.parse().unwrap());
-        let last = history[history.len().saturating_sub(shown)..].join("\n");
+        let shown_count =
+            std::env::var("MINIMQ_HISTORY").map_or(40, |lines| lines.parse().unwrap());
+        let last = history[history.len().saturating_sub(shown_count)..].join("\n");
         panic!(
             "seed {seed} fails. Repeat it with MINIMQ_SEEDS={seed}..{}. Its scenario and last events:\n{}\n{last}",
             seed + 1,

@@ -33,6 +33,7 @@ pub(super) const GROUPS: [&str; 5] = [
     FILTERED_GROUP,
     RECREATED_GROUP,
 ];
+/// The groups' `retry_max_times`.
 pub(super) const RETRIES: i32 = 2;
 
 pub(super) const NUMBER_PROPERTY: &str = "number";
@@ -96,7 +97,7 @@ pub(super) struct Removal {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RemovalScope {
-    /// A topic deletion, which also drops pending messages such as timers.
+    /// A topic deletion, which also drops waiting messages such as timers.
     Everything,
     /// A purge of all messages that have reached the topic.
     Arrived,
@@ -121,10 +122,11 @@ pub(super) struct Model {
     pub(super) scenario: Scenario,
     pub(super) is_set_up: bool,
     pub(super) is_filter_server_down: bool,
+    /// The master's host id.
     pub(super) master: Option<usize>,
     /// The last time with a fault, or without a master.
     pub(super) last_fault_ms: i64,
-    /// For how long each host has stalled so far.
+    /// For how long each host has stalled so far, by host id.
     pub(super) stalled_ms: [i64; 3],
     /// The range of all clock skews so far.
     pub(super) skews_ms: RangeInclusive<i64>,
@@ -178,11 +180,11 @@ impl Model {
     pub(super) fn expire_below(&mut self, log_offset: i64) {
         if log_offset > self.expiry.log_offset {
             // Convert the offset to a time, using the first acknowledged send that is still in the log.
-            let kept = self
+            let first_kept_send = self
                 .acknowledged_sends
                 .iter()
                 .find(|send| send.log_offset >= log_offset);
-            let stored_ms = kept.map_or(now_ms(), |send| send.answered_ms);
+            let stored_ms = first_kept_send.map_or(now_ms(), |send| send.answered_ms);
             self.expiry = Expiry {
                 log_offset,
                 stored_ms,
@@ -257,8 +259,8 @@ impl Model {
         );
     }
 
-    /// Whether the message may have reached its topic by `at_ms`. Clock skew can make a delayed message early, but not
-    /// a commit.
+    /// Whether the message may have reached its topic by `at_ms`. Clock skew can make a delayed message arrive early,
+    /// but not the message of a transaction.
     fn may_be_due(&self, message: &Message, at_ms: i64) -> bool {
         message.due_ms.is_some_and(|due_ms| {
             let error_ms = if message.transaction_will_commit.is_empty() {
@@ -289,7 +291,7 @@ impl Model {
         let since_ms = message.first_sent_ms;
         // After a fault, the broker may still be reloading its deduplication window. The commit of a transaction does
         // not wait for that, so it can store a duplicate.
-        let is_in_doubt =
+        let may_have_missed_window =
             !message.transaction_will_commit.is_empty() && !self.is_fault_free_since(since_ms);
         // The first copy may have expired or been removed, leaving nothing to match a resend against.
         let may_be_gone = since_ms <= self.expiry.stored_ms
@@ -297,7 +299,8 @@ impl Model {
                 .removals_since(message.topic, since_ms)
                 .next()
                 .is_some();
-        message.effective_sends > 1 && (is_in_doubt || may_be_gone || message.may_be_recalled)
+        message.effective_sends > 1
+            && (may_have_missed_window || may_be_gone || message.may_be_recalled)
     }
 
     pub(super) fn must_arrive(&self, message: &Message) -> bool {
@@ -333,14 +336,16 @@ impl Model {
             return self.must_arrive(message);
         }
         // If the group's filter fails on this message, the scenario may require it to become a dead letter.
-        let is_dead_letter =
+        let must_become_dead_letter =
             group == FILTERED_GROUP && self.scenario.filter.makes_dead_letter(number);
-        if consumption.is_finished || !is_dead_letter && !self.passes_filters(group, number) {
+        if consumption.is_finished
+            || !must_become_dead_letter && !self.passes_filters(group, number)
+        {
             return false;
         }
         // The archive protects a message from log retention, but not its copies in the retry and dead-letter topics.
         let is_safe_from_expiry = self.scenario.uses_archive
-            && !is_dead_letter
+            && !must_become_dead_letter
             && consumption
                 .failed_ms
                 .is_none_or(|failed_ms| failed_ms > expired_ms);

@@ -1,5 +1,6 @@
 //! The three real name servers of a run, which agree through Raft, and what an operator asks of them. If the run has
-//! a single set that elects its master, each shares the machine of one member. Otherwise they have their own.
+//! a single set that elects its master, each name server shares the machine of one of that set's brokers. Otherwise the
+//! name servers have their own machines.
 
 mod server;
 
@@ -25,7 +26,7 @@ pub(super) use server::NameServer;
 
 const CLUSTER: &str = "DefaultCluster";
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// In a tick, a message between name servers gets answers, and answers to those, up to this depth.
+/// How often in one tick the network delivers the name servers' messages, each of which may cause new ones.
 const MAX_EXCHANGES_PER_TICK: usize = 16;
 
 fn address_of(endpoint: usize) -> String {
@@ -122,7 +123,7 @@ impl NameServerGroup {
         self.committed.get().get(set).cloned().unwrap_or_default()
     }
 
-    /// Called when a majority has lost committed changes.
+    /// Called when a majority of the name servers has lost committed changes.
     pub(super) fn forget_committed(&self) {
         self.committed.get().clear();
     }
@@ -166,7 +167,8 @@ impl NameServerGroup {
         let catalog = self.catalog();
         async move {
             let version = Version::new("empty".to_owned(), 1);
-            let draft = catalog.stage(version, None, Vec::new()).await.unwrap();
+            let (replaces, entries) = (None, Vec::new());
+            let draft = catalog.stage(version, replaces, entries).await.unwrap();
             catalog.publish(draft).await.unwrap();
         }
     }

@@ -33,6 +33,7 @@ pub(super) const BROKERS: Range<usize> = 0..4;
 pub(super) const NAME_SERVERS: Range<usize> = BROKERS.end..BROKERS.end + 3;
 pub(super) const CLIENTS: usize = NAME_SERVERS.end;
 
+/// A running broker with the connections that it serves.
 pub(super) struct Node {
     broker: Arc<Broker>,
     runtime: Handle,
@@ -143,7 +144,7 @@ pub(super) struct Network {
     unplugged: BTreeSet<usize>,
     /// For brokers and clients, the time until which they reach no name server.
     pub(super) cut_off_until_ms: BTreeMap<usize, i64>,
-    /// Until this time, their connections to name servers are held up or reset at random.
+    /// Until this time, the connections of brokers and clients to name servers are held up or reset at random.
     pub(super) unreliable_until_ms: i64,
     /// Readers that wait for the end of a partition.
     stalled_readers: Vec<Waker>,
@@ -211,12 +212,12 @@ impl Network {
 
     /// Whether a request and its answer arrive.
     pub(super) fn reaches(&self, caller: usize, callee: usize) -> bool {
-        let (there, back) = ((caller, callee), (callee, caller));
+        let connection = (caller, callee);
         let has_power = |endpoint| !self.unplugged.contains(&self.machine_of(endpoint));
         let is_cut_off =
             NAME_SERVERS.contains(&callee) && self.cut_off_until_ms.get(&caller) > Some(&now_ms());
-        self.carries(there, there)
-            && self.carries(there, back)
+        self.carries(connection, (caller, callee))
+            && self.carries(connection, (callee, caller))
             && has_power(caller)
             && has_power(callee)
             && !is_cut_off
@@ -262,7 +263,8 @@ impl Network {
         self.connection_count
     }
 
-    /// Moves the bytes that wait in the connections to name servers. Returns the endpoints of those that had any.
+    /// Moves the bytes that wait in the connections to name servers. Returns the endpoints of the connections
+    /// that have carried bytes or have closed.
     pub(super) fn deliver(&mut self) -> BTreeSet<usize> {
         let mut wires = std::mem::take(&mut self.wires);
         let mut active = BTreeSet::new();
@@ -276,7 +278,7 @@ impl Network {
         active
     }
 
-    /// Called once in a tick.
+    /// Called once per tick.
     pub(super) fn disturb_if_unreliable(&mut self) {
         if now_ms() < self.unreliable_until_ms {
             let wires = self.wires.iter_mut();

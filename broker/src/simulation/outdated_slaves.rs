@@ -11,10 +11,12 @@ use super::scenario::Scenario;
 use super::world::World;
 use super::{actors, run};
 
+const SEED: u64 = 0;
+const SET: usize = 0;
 const MASTER: usize = 0;
 const SLAVE: usize = 2;
 
-/// Three members of an elected set, which all have messages in the only queue of [`RECREATED_TOPIC`].
+/// An elected set of three members, which all have messages in the only queue of [`RECREATED_TOPIC`].
 struct Fixture(World);
 
 impl Fixture {
@@ -24,7 +26,7 @@ impl Fixture {
             ..Scenario::three_nodes(&mut world.rng)
         };
         world.start_cluster(&[scenario]);
-        world.finish_set_up(0);
+        world.finish_set_up(SET);
         let mut fixture = Self(world);
         fixture.send();
         fixture.wait_until_slave_serves();
@@ -32,7 +34,7 @@ impl Fixture {
     }
 
     fn queue_end(&self, host: usize) -> i64 {
-        let store = &self.0.sets[0].hosts[host].broker().store;
+        let store = &self.0.sets[SET].hosts[host].broker().store;
         store.reader().max_offset(RECREATED_TOPIC, 0).get()
     }
 
@@ -40,12 +42,12 @@ impl Fixture {
     fn send(&mut self) {
         let end = self.queue_end(MASTER);
         while self.queue_end(MASTER) == end {
-            self.0.retry_at_master(0, actors::SEND);
+            self.0.retry_at_master(SET, actors::SEND);
         }
     }
 
     fn wait_until_slave_serves(&mut self) {
-        self.0.poll_until_done(0, |world| {
+        self.0.poll_until_done(SET, |world| {
             let call = start_call(world, pull(0));
             (world.tick_until_finished(call).unwrap() != Some(response::SUCCESS))
                 .then(|| "the slave does not serve its messages".to_owned())
@@ -55,8 +57,8 @@ impl Fixture {
     /// Separates the slave from its master for longer than the slave forwards requests.
     fn cut_off_slave(&mut self) {
         self.0.network.get().partition(MASTER, SLAVE);
-        self.0.poll_until_done(0, |world| {
-            let slave = world.sets[0].hosts[SLAVE].broker();
+        self.0.poll_until_done(SET, |world| {
+            let slave = world.sets[SET].hosts[SLAVE].broker();
             (slave.master.unreachable_for() < 3 * slave.timings.master_wait)
                 .then(|| "the slave does not miss its master".to_owned())
         });
@@ -64,7 +66,7 @@ impl Fixture {
 
     fn slave_reports_that_it_serves_nobody(&self) -> bool {
         let _runtime = self.0.runtime.enter();
-        let health = self.0.sets[0].hosts[SLAVE].broker().check_health();
+        let health = self.0.sets[SET].hosts[SLAVE].broker().check_health();
         let mut reasons = health.problems.iter().map(|problem| &problem.reason);
         reasons.any(|reason| reason.contains("serves no consumers"))
     }
@@ -77,7 +79,7 @@ impl Fixture {
 
 /// Starts a request at the slave. The task returns the response code, or `None` if the connection was closed.
 fn start_call(world: &mut World, request: Command) -> JoinHandle<Option<i32>> {
-    let client = world.connect(0, SLAVE);
+    let client = world.connect(SET, SLAVE);
     world.runtime.spawn(async move {
         let answer = client.await.unwrap().call(request).await;
         Some(answer.0?.code)
@@ -107,10 +109,11 @@ fn query_offset() -> Command {
     Command::request_with(request::QUERY_CONSUMER_OFFSET, &header)
 }
 
-/// Asserts the answer to `request` of a slave that has restarted, and cannot reach its master.
+/// Asserts how a slave that has restarted, and cannot reach its master, answers `request`. `expected` is the response
+/// code, or `None` if the slave closes the connection.
 fn assert_answer_after_restart(world: World, request: Command, expected: Option<i32>) {
     let mut fixture = Fixture::new(world);
-    let slave = &mut fixture.0.sets[0].hosts[SLAVE];
+    let slave = &mut fixture.0.sets[SET].hosts[SLAVE];
     slave.flush();
     slave.kill();
     slave.start();
@@ -123,21 +126,21 @@ fn assert_answer_after_restart(world: World, request: Command, expected: Option<
 
 #[test]
 fn a_restarted_slave_serves_no_message_until_it_has_caught_up() {
-    run(0, |world| {
+    run(SEED, |world| {
         assert_answer_after_restart(world, pull(0), Some(response::PULL_NOT_FOUND))
     });
 }
 
 #[test]
 fn a_restarted_slave_reports_no_offset_until_it_has_caught_up() {
-    run(0, |world| {
+    run(SEED, |world| {
         assert_answer_after_restart(world, query_offset(), None)
     });
 }
 
 #[test]
 fn a_slave_that_had_caught_up_serves_consumers_without_its_master() {
-    run(0, |world| {
+    run(SEED, |world| {
         let mut fixture = Fixture::new(world);
         fixture.cut_off_slave();
         assert_eq!(fixture.call_slave(pull(0)), Some(response::SUCCESS));
@@ -148,12 +151,12 @@ fn a_slave_that_had_caught_up_serves_consumers_without_its_master() {
 
 #[test]
 fn a_long_poll_gets_no_message_of_a_deleted_topic_from_a_slave_that_catches_up() {
-    run(0, |world| {
+    run(SEED, |world| {
         let mut fixture = Fixture::new(world);
         fixture.cut_off_slave();
         // With so many messages, the slave gets the first one several ticks before the deletion.
         (0..60).for_each(|_| fixture.send());
-        fixture.0.retry_at_master(0, |client| async move {
+        fixture.0.retry_at_master(SET, |client| async move {
             let deletion = Command::request(request::DELETE_TOPIC_IN_BROKER);
             client
                 .call(deletion.with_ext("topic", RECREATED_TOPIC))
@@ -162,8 +165,8 @@ fn a_long_poll_gets_no_message_of_a_deleted_topic_from_a_slave_that_catches_up()
         });
         let at_end = pull(fixture.queue_end(SLAVE));
         let poll = start_call(&mut fixture.0, at_end);
-        fixture.0.poll_until_done(0, |world| {
-            let held = &world.sets[0].hosts[SLAVE].broker().held;
+        fixture.0.poll_until_done(SET, |world| {
+            let held = &world.sets[SET].hosts[SLAVE].broker().held;
             held.is_empty().then(|| "the poll is not held".to_owned())
         });
         fixture.0.network.get().heal();

@@ -1,9 +1,12 @@
-//! Faults that overlap, on three members with the settings of nodes. They strike whatever the state of the set, up to a
-//! power cut of all three. No disk loses what it has synced, so any two members have all acknowledged messages.
+//! Simulates overlapping faults in a set of three members that have the settings of `minimq node`. The faults strike in
+//! any state of the set, and include a power cut of all three. No disk loses what it has synced, so any two members
+//! together have all acknowledged messages.
 //!
-//! Two rules are checked. The audit and the model check that no acknowledged message is lost. And after each round of
-//! faults one member stays down, and sends have to resume with the other two, without an operator. The first rule
-//! wins if the members that could be elected cannot tell whether they have lost a message.
+//! Two rules are checked:
+//!
+//! 1. No acknowledged message is lost. The audit and the model check this.
+//! 2. After each round of faults one member stays down, and sends must resume with the other two, without an operator.
+//!    This rule is waived if the members that could be elected cannot tell whether they have lost a message.
 
 use super::faults::{self, Fault};
 use super::host::Host;
@@ -21,6 +24,7 @@ const FAULTS: [Fault; 7] = [
     faults::hand_over,
     cut_power_of_one,
     cut_power_of_all,
+    // Listed twice, to be chosen more often.
     kill_elected,
     kill_elected,
 ];
@@ -31,6 +35,7 @@ pub(super) fn run(mut world: World) {
     world.finish_set_up(0);
     let actors = actors::choose(&mut world.rng);
     let mut faults = [&FAULTS[..], &sickness::FAULTS].concat();
+    // Each run uses about two thirds of the faults.
     faults.retain(|_| world.rng.u8(..3) > 0);
     for _ in 0..ROUNDS {
         world.tick_length = BUSY_TICK;
@@ -50,8 +55,10 @@ pub(super) fn run(mut world: World) {
 fn go_on_without_one(world: &mut World) {
     let set = &mut world.sets[0];
     faults::heal_all(set);
-    let any = set.rng.usize(..set.hosts.len());
-    let lost = elected(set).filter(|_| set.rng.bool()).unwrap_or(any);
+    let random_member = set.rng.usize(..set.hosts.len());
+    let lost = elected(set)
+        .filter(|_| set.rng.bool())
+        .unwrap_or(random_member);
     set.log_event(format!("{lost} is killed, and stays down"));
     set.hosts[lost].kill();
     let deadline_ms = now_ms() + MAX_ELECTION_MS;
@@ -73,13 +80,18 @@ fn go_on_without_one(world: &mut World) {
 }
 
 /// Whether a power cut has left no candidate sure of the end of its log. The candidates are the running members of the
-/// in-sync set. If the member that is down was elected after the cut, it is alone in that set, and they are the others.
+/// in-sync set. If the member that is down was elected after the cut, it is alone in that set, and the candidates are
+/// the other two members.
 fn only_doubtful_logs_are_left(set: &SimulatedSet) -> bool {
     let in_sync = set.committed().in_sync;
     let running = set.hosts.iter().filter(|host| host.is_up());
-    let (members, others): (Vec<_>, Vec<_>) =
+    let (in_sync_hosts, others): (Vec<_>, Vec<_>) =
         running.partition(|host| in_sync.contains(&(host.id as i64)));
-    let candidates = if members.is_empty() { others } else { members };
+    let candidates = if in_sync_hosts.is_empty() {
+        others
+    } else {
+        in_sync_hosts
+    };
     !candidates.into_iter().any(Host::is_log_intact)
 }
 

@@ -9,6 +9,9 @@ use super::set::SimulatedSet;
 use super::world::World;
 use super::{actors, audit::Audit};
 
+/// The seed of the scripted tests below.
+const SEED: u64 = 0;
+
 pub(super) fn run(mut world: World) {
     let weighted_faults = [
         [roll_back as Fault; 12].as_slice(),
@@ -44,7 +47,7 @@ fn roll_back(set: &mut SimulatedSet) {
     }
 }
 
-/// Three whole nodes that are in sync.
+/// Starts three hosts, each with a broker and a name server, and waits until the brokers are in sync.
 fn start_nodes(world: &mut World) {
     let scenario = Scenario::three_nodes(&mut world.rng);
     world.start_cluster(&[scenario]);
@@ -56,6 +59,7 @@ fn start_nodes(world: &mut World) {
 fn restart_a_slave(world: &mut World) {
     let slave = (world.sets[0].master().unwrap() + 1) % 3;
     world.sets[0].hosts[slave].kill();
+    // `poll_until_done` waits as long as the closure returns a complaint.
     world.poll_until_done(0, |world| {
         (world.sets[0].committed().in_sync.len() == 3).then(|| "the slave stays in sync".to_owned())
     });
@@ -65,8 +69,9 @@ fn restart_a_slave(world: &mut World) {
 
 #[test]
 fn a_restored_leader_of_the_name_servers_does_not_fork_their_log() {
-    super::run(0, |mut world| {
+    super::run(SEED, |mut world| {
         start_nodes(&mut world);
+        // Convert the leader's network endpoint to the index of its host.
         let leader = world.network.get().leader().unwrap() - super::network::NAME_SERVERS.start;
         world.sets[0].hosts[leader].take_snapshot();
         restart_a_slave(&mut world);
@@ -78,10 +83,11 @@ fn a_restored_leader_of_the_name_servers_does_not_fork_their_log() {
 
 #[test]
 fn a_node_that_is_newer_than_two_restored_ones_does_not_stop_them() {
-    super::run(0, |mut world| {
+    super::run(SEED, |mut world| {
         start_nodes(&mut world);
         let restart_two = |world: &mut World| {
             world.sets[0].hosts[..2].iter_mut().for_each(Host::start);
+            // Waits until the set has a master.
             world.poll_until_done(0, |_| None);
         };
         for host in &mut world.sets[0].hosts {
@@ -92,14 +98,16 @@ fn a_node_that_is_newer_than_two_restored_ones_does_not_stop_them() {
         world.sets[0].hosts[2].start();
         faults::wait_for_three_copies(&mut world, 0);
         let before = world.sets[0].committed();
+        // Restart host 2, so that the name servers commit two more changes of the in-sync set.
         world.sets[0].hosts[2].kill();
         world.poll_until_done(0, |world| {
-            (world.sets[0].committed().in_sync.len() == 3).then(|| "2 stays in sync".to_owned())
+            (world.sets[0].committed().in_sync.len() == 3)
+                .then(|| "host 2 stays in sync".to_owned())
         });
         world.sets[0].hosts[2].start();
         faults::wait_for_three_copies(&mut world, 0);
 
-        // What was written since the snapshots is lost.
+        // Roll back hosts 0 and 1. What was written since the snapshots is lost, so the checks must forget it too.
         let set = &mut world.sets[0];
         set.hosts[2].kill();
         set.hosts[..2].iter_mut().for_each(Host::roll_back);
@@ -108,12 +116,14 @@ fn a_node_that_is_newer_than_two_restored_ones_does_not_stop_them() {
         restart_two(&mut world);
         let after = world.sets[0].committed();
         assert_eq!((after.epoch, after.master), (before.epoch, before.master));
+        // The set must go on confirming messages after the return of host 2, whose data is newer.
         world.sets[0].hosts[2].start();
         (0..50).for_each(|_| world.tick());
-        let end = world.sets[0].audit.position();
+        let audited_end = world.sets[0].audit.position();
         world.poll_until_done(0, |world| {
             world.start_at_master(0, actors::SEND);
-            (world.sets[0].audit.position() == end).then(|| "nothing is confirmed".to_owned())
+            (world.sets[0].audit.position() == audited_end)
+                .then(|| "nothing is confirmed".to_owned())
         });
     });
 }

@@ -37,7 +37,7 @@ pub(super) const INNER_ACCOUNT: &str = "the-brokers";
 /// The password of all accounts and users.
 pub(super) const PASSWORD: &str = "the-secret";
 
-/// A subscription filter. Each message has a tag and a property `kind`, both derived from its sequence number.
+/// A subscription filter. Each message has a tag and a property `kind`, both derived from the message's number.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Selector {
     All,
@@ -99,7 +99,7 @@ pub(super) struct Scenario {
 }
 
 impl Scenario {
-    /// Chooses one set, or two sets of which at least one is a standalone master.
+    /// Chooses one set, or two sets of which at least one is a `LoneMaster`.
     pub(super) fn choose_all(rng: &mut Rng) -> Vec<Self> {
         let mut topologies = vec![match rng.u8(..8) {
             0 => Topology::SyncMasterAndSlave,
@@ -128,8 +128,8 @@ impl Scenario {
                     .choice([Access::WhiteList, Access::Users, Access::Open])
                     .unwrap(),
                 uses_archive: rng.bool(),
-                // Only a single set gets a catalog, because the simulated clients assume that sets do not share
-                // settings.
+                // A set can get a catalog only if it is the only set, because the simulated clients assume that sets do
+                // not share settings.
                 has_catalog: topologies.len() == 1 && rng.clone().fork().u8(..3) == 0,
                 waits_for_catalog: false,
                 quick_failover_bits: {

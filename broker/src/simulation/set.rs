@@ -21,7 +21,7 @@ use super::{Shared, now_ms, tables};
 /// How often the replicas' tables are compared. Comparing is slow, and a difference rarely disappears between two
 /// checks.
 const TICKS_PER_COMPARISON: u32 = 25;
-const TICKS_PER_SNAPSHOT: u32 = 250;
+const TICKS_PER_SNAPSHOT_CHECK: u32 = 250;
 const MEAN_CHECKPOINT_MS: u32 = 1_500;
 
 pub(super) struct SimulatedSet {
@@ -101,10 +101,8 @@ impl SimulatedSet {
     pub(super) fn tick(&mut self, tick: Duration) {
         self.ticks += 1;
         for host in &mut self.hosts {
-            host.tick(
-                tick,
-                self.rng.u32(..MEAN_CHECKPOINT_MS) < tick.as_millis() as u32,
-            );
+            let writes_checkpoint = self.rng.u32(..MEAN_CHECKPOINT_MS) < tick.as_millis() as u32;
+            host.tick(tick, writes_checkpoint);
         }
         let mut masters = self.hosts.iter().filter(|host| host.accepts_writes());
         let master = masters.next();
@@ -132,9 +130,9 @@ impl SimulatedSet {
             self.last_master = Arc::downgrade(master.broker());
         }
         // The audit of the archive learns of uploads from a master's log. Keep reading the last master's log even after
-        // it has stopped accepting writes for a handover. Its last uploads still get confirmed, so it may delete the
-        // log files that they cover. The audit must know of those uploads by then, but the successor's log may not show
-        // them yet.
+        // that broker has stopped accepting writes for a handover. Its last uploads still get confirmed, so it may
+        // delete the log files that they cover. The audit must know of those uploads by then, but the successor's log
+        // may not show them yet.
         let is_last_master =
             |host: &&Host| host.is_up() && Arc::as_ptr(host.broker()) == self.last_master.as_ptr();
         if let Some(host) = self.hosts.iter().find(is_last_master) {
@@ -145,7 +143,7 @@ impl SimulatedSet {
         if self.ticks.is_multiple_of(TICKS_PER_COMPARISON) {
             self.audit.compare_tables(&self.hosts);
         }
-        if self.ticks.is_multiple_of(TICKS_PER_SNAPSHOT) {
+        if self.ticks.is_multiple_of(TICKS_PER_SNAPSHOT_CHECK) {
             self.check_snapshot();
         }
     }

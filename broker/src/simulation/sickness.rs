@@ -27,14 +27,14 @@ pub(super) const FAULTS: [Fault; 6] = [
 /// The default of `syncFlushTimeout`.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Which syncs of a sick disk are slow.
+/// Which syncs of a faulty disk are slow.
 #[derive(Clone, Copy, Debug, Default)]
 enum Pattern {
     #[default]
     All,
-    /// All but one in so many.
+    /// All except every nth sync.
     AllButEvery(u32),
-    /// Those that start at least so many ms after the end of the last slow one.
+    /// The syncs that start at least this many ms after the end of the last slow one.
     AfterPause(i64),
 }
 
@@ -90,7 +90,8 @@ impl SyncLatency {
         // The broker judges its disk's health by this monitor, so the simulated syncs are reported to it.
         let (monitor, now) = (sync_monitor(store), boot_time());
         if self.running.is_none() && store.log().flushed_offset() < store.log().max_offset() {
-            self.running = Some(monitor.start(now, 0));
+            let synced_bytes = 0;
+            self.running = Some(monitor.start(now, synced_bytes));
         }
         let delay = self.current_delay();
         if let Some(sync) = self.running.take_if(|sync| now - sync.start >= delay) {

@@ -9,7 +9,8 @@ use crate::state::{Change, Step, Tables};
 /// Renders the tables as sorted lines, leaving out whatever may differ between replicas.
 pub(super) fn render_tables(tables: &Tables) -> Vec<String> {
     // The pattern has no `..`, so a new table fails to compile until it is handled here. SQL filters are left out,
-    // because they are local to each broker. So are forks, which a new master has before its journal does.
+    // because they are local to each broker. Forks are left out, because a new master knows them before its journal
+    // records them.
     let Tables {
         topics,
         low_watermarks,
@@ -42,13 +43,15 @@ pub(super) fn render_tables(tables: &Tables) -> Vec<String> {
         ),
         format!("ended {:?}", ended_transactions.ranges()),
     ];
-    for topic in topics.snapshot().1 {
+    let (_version, all_topics) = topics.snapshot();
+    for topic in all_topics {
         content.push(format!("{:?}", topics.entry(&topic.topic_name)));
     }
     for topic in low_watermarks.topics() {
         content.push(format!("{topic} {:?}", low_watermarks.get(&topic)));
     }
-    for group in groups.snapshot().1 {
+    let (_version, all_groups) = groups.snapshot();
+    for group in all_groups {
         content.push(format!("{:?}", groups.entry(&group.group_name)));
     }
     for group in locks.groups() {

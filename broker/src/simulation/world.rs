@@ -71,6 +71,7 @@ impl World {
 
     /// Runs one set with an elected master under frequent damage to files, and checks that all records are repaired.
     pub(super) fn run_with_damage(mut self) {
+        // Faults are drawn from a list, so repeating one makes it more frequent.
         self.run_elected_set(&[faults::damage_file as Fault; 6]);
         self.poll_until_done(0, |world| {
             let mut hosts = world.sets[0].hosts.iter();
@@ -118,8 +119,8 @@ impl World {
         }
         self.sets.iter_mut().for_each(faults::heal_all);
         self.tick_length = QUIET_TICK;
-        // Finish the second set first. This tests a consumer group that starts reading there before the second set has
-        // learned that the group already reads the topic at the first.
+        // Finish the second set first. A consumer group may then start reading at the second set before that set has
+        // learned that the group already reads the topic at the first set.
         for set in (0..self.sets.len()).rev() {
             self.run_final_checks(set);
         }
@@ -172,7 +173,8 @@ impl World {
         if !self.sets[set].model.get().is_set_up {
             return self.start_at_master(set, actors::SET_UP);
         }
-        for _ in 0..self.rng.choice([0, 0, 1, 1, 1, 3]).unwrap() {
+        let actor_count = self.rng.choice([0, 0, 1, 1, 1, 3]).unwrap();
+        for _ in 0..actor_count {
             let host = self.routed_host(set);
             let actor = *self.rng.choice(actors).unwrap();
             self.start(set, host, actor);
@@ -181,9 +183,9 @@ impl World {
 
     /// Picks the host for a request: usually the master, but sometimes any host, as a client with a stale route would.
     pub(super) fn routed_host(&mut self, set: usize) -> usize {
-        let any = self.rng.usize(..self.sets[set].hosts.len());
+        let random_host = self.rng.usize(..self.sets[set].hosts.len());
         let master = self.sets[set].master().filter(|_| self.rng.u8(..8) > 0);
-        master.unwrap_or(any)
+        master.unwrap_or(random_host)
     }
 
     pub(super) fn connect(

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use minimq_journal::Corrections;
 
-/// Another broker's correction is ignored if its `latest_ms` is more than this far in the future, because the two
-/// clocks then disagree. `latest_ms` is the time by which all the messages that it covers had been stored.
+/// A correction's `latest_ms` is the time by which all its messages had been stored. Another broker's correction is
+/// ignored if that time is more than this far in the future, because the two brokers' clocks then disagree.
 const MAX_AHEAD_MS: i64 = 24 * 3_600_000;
 
 pub(crate) struct AgeCalculator {

@@ -24,8 +24,9 @@ use super::low_watermarks::LowWatermark;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ArchivedTopic {
-    /// The topic's recorded retention; 0 if it is not archived. It stays in effect if the topic attribute or the broker
-    /// setting gets lost, as on a replica with another configuration, or after RocketMQ 4.9.8 has run on the store.
+    /// The topic's recorded retention; 0 if the topic is not archived. This retention stays in effect if the topic
+    /// attribute or the broker setting gets lost, as on a replica with another configuration, or after RocketMQ 4.9.8
+    /// has run on the store.
     pub(crate) hours: i64,
     /// The listed segments, in log order and without overlaps. A segment's `from..to` are commit log offsets. Expired
     /// segments stay listed for `archiveGraceMillis`.
@@ -50,19 +51,20 @@ pub(crate) struct ArchivedTopic {
 }
 
 impl ArchivedTopic {
-    /// The start of a range in `queues` if the real start was lost with journal records. Readers then take the queue's
-    /// start from the low watermark.
+    /// Replaces the start of a range in `queues` if the journal records with the real start are lost. Readers then take
+    /// the queue's start from the low watermark.
     pub(crate) const UNKNOWN_START: i64 = -1;
 
     /// The log offset at which the next segment begins.
     pub(crate) fn end(&self) -> i64 {
-        let listed = self.segments.last().map_or(0, |last| last.to);
-        listed.max(self.skipped_to)
+        let listed_end = self.segments.last().map_or(0, |last| last.to);
+        listed_end.max(self.skipped_to)
     }
 
     /// How many lost messages have no known offsets. Release 0.1.3 records only their count.
     pub(crate) fn unlocated_losses(&self) -> i64 {
-        (self.lost - self.losses.ranges().map(|range| range.count()).sum::<i64>()).max(0)
+        let located = self.losses.ranges().map(|range| range.count()).sum::<i64>();
+        (self.lost - located).max(0)
     }
 
     pub(crate) fn has(&self, segment: &Segment) -> bool {
@@ -87,14 +89,14 @@ impl ArchivedTopic {
         // Without `purged`, the low watermark cannot be lowered anyway.
         self.purged.as_ref()?;
         if let Some(before_ms) = before_ms {
-            let last = self
+            let last_purged = self
                 .segments
                 .iter()
                 .take_while(|segment| segment.first_ms < before_ms)
                 .last()?;
-            if last.to < watermark.below {
+            if last_purged.to < watermark.below {
                 watermark = LowWatermark {
-                    below: last.to,
+                    below: last_purged.to,
                     before_ms,
                     ..LowWatermark::default()
                 };

@@ -137,7 +137,8 @@ impl CatalogCopy {
             }
             CatalogCopyEdit::Complete(version) => content.version = Some(version),
             CatalogCopyEdit::Clear => {
-                // Keep the broker keys, without their revisions. They stay in effect, and no other table holds them.
+                // Keep the broker keys, because they stay in effect and no other table holds them. Their revisions are
+                // reset to `ABSENT`.
                 for (name, entry) in std::mem::take(content).broker_keys {
                     content.insert(Entry::new(
                         Kind::BrokerKey.key(&name),
@@ -151,12 +152,13 @@ impl CatalogCopy {
     }
 
     fn update_flags(&self, content: &CopyContent) {
-        let refuses = !content.paused_topics.is_empty()
+        let may_refuse_sends = !content.paused_topics.is_empty()
             || content
                 .sets
                 .values()
                 .any(|set| set.state != SetState::Active);
-        self.may_refuse_sends.store(refuses, Ordering::Release);
+        self.may_refuse_sends
+            .store(may_refuse_sends, Ordering::Release);
         let is_fenced = content.entries.contains_key(&Kind::Fence.key(""));
         self.is_fenced.store(is_fenced, Ordering::Release);
     }

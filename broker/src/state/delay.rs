@@ -32,9 +32,9 @@ impl DelayQueue {
     pub(crate) async fn wait_for_next_round(&self) {
         self.arrived();
         let target = self.arrivals();
-        let mut finished = self.processed_arrivals.subscribe();
+        let mut processed = self.processed_arrivals.subscribe();
         // `self` owns the sender, so this cannot fail.
-        let _ = finished.wait_for(|seen| *seen >= target).await;
+        let _ = processed.wait_for(|arrivals| *arrivals >= target).await;
     }
 
     pub(crate) fn round_finished(&self, arrivals_at_start: u64) {
@@ -57,7 +57,8 @@ impl DelayQueue {
     pub(crate) fn clamp_to_queue_ends(&self, end_of_queue: impl Fn(i32) -> i64) {
         let mut has_lowered = false;
         for (level, offset) in self.offsets.lock().iter_mut() {
-            let end = end_of_queue(level.saturating_sub(1));
+            let queue_id = level.saturating_sub(1);
+            let end = end_of_queue(queue_id);
             has_lowered |= *offset > end;
             *offset = end.min(*offset);
         }
@@ -76,8 +77,8 @@ impl DelayQueue {
 
     pub(crate) fn raise(&self, level: i32, next: i64) {
         let mut offsets = self.offsets.lock();
-        let known = offsets.entry(level).or_insert(next);
-        *known = next.max(*known);
+        let offset = offsets.entry(level).or_insert(next);
+        *offset = next.max(*offset);
     }
 
     pub(crate) fn arrivals(&self) -> u64 {

@@ -104,8 +104,8 @@ impl DeployedFilterTable {
     /// Stores the parts received so far as the module of `version`, and activates the attachments that lacked this
     /// module.
     pub(crate) fn deploy(&self, version: FilterVersion) {
-        let mut waiting = self.all_attached();
-        waiting
+        let mut awaiting_module = self.all_attached();
+        awaiting_module
             .retain(|attached| attached.lacks_module() && attached.attachment.hash == version.hash);
         self.change(|content| {
             let module = std::mem::take(&mut content.pending_module).into_boxed_slice();
@@ -115,7 +115,7 @@ impl DeployedFilterTable {
                 content.versions.insert(key, (version, module.into()));
             }
         });
-        for attached in waiting {
+        for attached in awaiting_module {
             self.attach(attached.attachment.clone());
         }
     }

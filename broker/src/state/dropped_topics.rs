@@ -15,6 +15,7 @@ impl DroppedTopics {
         self.0.get(group, topic)?.offset_sum
     }
 
+    /// Without an `offset_sum`, removes the entry, because the group subscribes to the topic again.
     pub(super) fn set(&self, dropped: DroppedTopic) {
         match dropped.offset_sum {
             Some(_) => self

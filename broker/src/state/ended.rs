@@ -29,14 +29,14 @@ impl EndedTransactions {
     /// `MAX_OLD_RANGES` of their ranges are kept, because a later copy of such a message may still exist, and must not
     /// be committed again.
     pub(crate) fn forget_below(&self, min_offset: i64) {
-        let all = &mut *self.0.lock();
-        let mut old = all
+        let ended = &mut *self.0.lock();
+        let mut old_ranges = ended
             .ranges()
             .into_iter()
             .rev()
             .filter(|range| range.end <= min_offset);
-        if let Some(newest_to_forget) = old.nth(MAX_OLD_RANGES) {
-            all.forget_below(newest_to_forget.end);
+        if let Some(newest_to_forget) = old_ranges.nth(MAX_OLD_RANGES) {
+            ended.forget_below(newest_to_forget.end);
         }
     }
 
@@ -77,6 +77,7 @@ mod tests {
         assert_eq!(ended.ranges(), [1..3, 5..8]);
         ended.forget_below(3);
         assert!(ended.contains(1), "a copy of it may still be in the log");
+        // Together with the two ranges above, this makes one range more than is kept.
         let many = (0..MAX_OLD_RANGES as i64 - 1).map(|number| 10 + 2 * number);
         many.for_each(|first| ended.insert(first..first + 1));
         ended.forget_below(i64::MAX);

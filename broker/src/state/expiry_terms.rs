@@ -22,7 +22,7 @@ impl ExpiryTable {
         self.0.read().retention_periods.clone()
     }
 
-    /// The corrections, by the id of the broker that has made them.
+    /// The corrections, by the random id of the broker that has made them.
     pub(crate) fn corrections(&self) -> BTreeMap<i64, Corrections> {
         self.0.read().corrections.clone()
     }

@@ -78,8 +78,7 @@ impl FinishedTimers {
         loop {
             let block = from / TIMERS_PER_BLOCK;
             from = match block_mask(block, &(from..i64::MAX)) & !done.bits(block) {
-                // No timer waits in the rest of this block: skip it, or the whole run of full blocks that it belongs
-                // to.
+                // No timer waits in the rest of this block. Skip the block, or the whole run of full blocks around it.
                 0 => done.full.end_of(block).unwrap_or(block + 1) * TIMERS_PER_BLOCK,
                 waiting => return block * TIMERS_PER_BLOCK + i64::from(waiting.trailing_zeros()),
             };
@@ -89,32 +88,33 @@ impl FinishedTimers {
     pub(crate) fn count_waiting(&self, offsets: &Range<i64>) -> i64 {
         let done = self.0.lock();
         let full = done.full.ranges().into_iter();
-        let full = full.map(|blocks| {
+        let done_in_full = full.map(|blocks| {
             (offsets.end.min(blocks.end * TIMERS_PER_BLOCK)
                 - offsets.start.max(blocks.start * TIMERS_PER_BLOCK))
             .max(0)
         });
-        let partial = done
+        let done_in_partial = done
             .partial
             .iter()
             .map(|(block, bits)| i64::from((bits & block_mask(*block, offsets)).count_ones()));
-        (offsets.end - offsets.start).max(0) - full.chain(partial).sum::<i64>()
+        (offsets.end - offsets.start).max(0) - done_in_full.chain(done_in_partial).sum::<i64>()
     }
 
     /// The offset after the last one that is done.
     pub(crate) fn end(&self) -> i64 {
         let done = self.0.lock();
-        let partial = done.partial.last_key_value();
-        let partial = partial.map_or(0, |(block, bits)| {
+        let last_partial = done.partial.last_key_value();
+        let partial_end = last_partial.map_or(0, |(block, bits)| {
             (block + 1) * TIMERS_PER_BLOCK - i64::from(bits.leading_zeros())
         });
-        partial.max(done.full.end() * TIMERS_PER_BLOCK)
+        partial_end.max(done.full.end() * TIMERS_PER_BLOCK)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.end() == 0
     }
 
+    /// The journal changes that rebuild this bitmap.
     pub(crate) fn changes(&self) -> Vec<Change> {
         let done = self.0.lock();
         let full = done
@@ -153,6 +153,7 @@ mod tests {
     fn the_table_is_a_set_of_offsets_and_shrinks_when_blocks_are_done() {
         let mut rng = fastrand::Rng::with_seed(1);
         let mut offsets: Vec<i64> = (0..5 * TIMERS_PER_BLOCK).collect();
+        // The first 200 timers finish in order, and the others in random order.
         rng.shuffle(&mut offsets[200..]);
         let done = FinishedTimers::default();
         let mut set = BTreeSet::new();

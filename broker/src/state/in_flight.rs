@@ -16,7 +16,8 @@ use super::offsets::OffsetTable;
 #[derive(Debug, Default)]
 pub(crate) struct InFlightTopic {
     pub(crate) queues: BTreeMap<i32, InFlightQueue>,
-    /// A random number that is replaced on every change, so that readers can detect changes.
+    /// A random number that is replaced on every change, so that readers can detect changes. 0 only before the
+    /// first change.
     pub(crate) version: u64,
 }
 
@@ -173,6 +174,8 @@ impl InFlightTable {
         )
     }
 
+    /// The changes that rebuild this table, each with at most `max_steps` steps. An item has either the queues or the
+    /// mode of one group and topic.
     pub(crate) fn snapshot_items(&self, max_steps: usize) -> impl Iterator<Item = Vec<Change>> {
         let content = self.0.read();
         let entries = group_topic_pairs(&content.entries)
@@ -265,10 +268,10 @@ mod tests {
     use super::super::in_flight_queue::QUEUES_COUNTED;
     use super::*;
 
-    /// Each waiting request asks for the sums twice a second, and a group has such a request for each of its topics.
+    /// Each waiting receive reads the pending counts twice a second, and a group has such a request for each topic.
     #[test]
     fn the_sums_of_a_group_with_many_topics_take_no_look_at_its_queues() {
-        let received = InFlightTable::default();
+        let table = InFlightTable::default();
         let offsets = OffsetTable::default();
         let run = PendingRun {
             len: 1,
@@ -277,12 +280,13 @@ mod tests {
         for topic in 0..200 {
             for group in ["G", "H"] {
                 let steps = (0..8).map(|id| (id, Step::AddPending(0, run))).collect();
-                received.apply(&offsets, (group.into(), format!("T{topic}").into()), steps);
+                table.apply(&offsets, (group.into(), format!("T{topic}").into()), steps);
             }
         }
-        received.forget(Some("G"), Some("T0"));
+        table.forget(Some("G"), Some("T0"));
         assert!(QUEUES_COUNTED.take() > 0);
-        assert_eq!(received.pending("G"), (199 * 8, 399 * 8));
+        // G has 199 topics left and H has 200, each with 8 queues of one pending message.
+        assert_eq!(table.pending("G"), (199 * 8, 399 * 8));
         assert_eq!(QUEUES_COUNTED.get(), 0);
     }
 }

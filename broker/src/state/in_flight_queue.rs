@@ -28,7 +28,7 @@ pub(crate) struct InFlightQueue {
     runs: BTreeMap<i64, PendingRun>,
     /// (Due time, first offset) of each run, except those that wait for an earlier message of their message group.
     due: BTreeSet<(i64, i64)>,
-    /// (Message group hash, offset) of each ordered run. Unordered runs have the hash 0.
+    /// (Message group hash, offset) of each ordered run. Unordered runs, whose hash is 0, are not listed.
     by_message_group: BTreeSet<(u32, i64)>,
     pending_count: i64,
     /// The number of pending messages with no delivery attempt, such as ordered ones that wait for their turn.
@@ -160,6 +160,7 @@ impl InFlightQueue {
         }
     }
 
+    /// The steps that rebuild this state.
     pub(crate) fn steps(&self) -> impl Iterator<Item = Step> {
         let runs = self.runs().map(|(start, run)| Step::AddPending(start, run));
         [Step::Reset(self.cursor)].into_iter().chain(runs)
@@ -174,19 +175,19 @@ impl InFlightQueue {
                 break;
             }
             self.remove(start, run);
-            let part = |part: Range<i64>| {
+            let sub_run = |range: Range<i64>| {
                 (
-                    part.start,
+                    range.start,
                     PendingRun {
-                        len: (part.end - part.start) as u32,
+                        len: (range.end - range.start) as u32,
                         ..run
                     },
                 )
             };
-            removed.push(part(start.max(offsets.start)..end.min(offsets.end)));
-            for rest in [start..offsets.start, offsets.end..end] {
-                if !rest.is_empty() {
-                    let (start, run) = part(rest);
+            removed.push(sub_run(start.max(offsets.start)..end.min(offsets.end)));
+            for kept in [start..offsets.start, offsets.end..end] {
+                if !kept.is_empty() {
+                    let (start, run) = sub_run(kept);
                     self.insert(start, run);
                 }
             }
@@ -307,15 +308,16 @@ mod tests {
                         queue.apply(Step::End(offsets));
                     }
                 }
-                let mut again = InFlightQueue::default();
-                queue.steps().for_each(|step| again.apply(step));
+                let mut rebuilt = InFlightQueue::default();
+                queue.steps().for_each(|step| rebuilt.apply(step));
                 let is_first = |offset: i64, run: &PendingRun| {
                     run.group_hash == 0 || model.range(..offset).all(|(_, other)| other.group_hash != run.group_hash)
                 };
-                let due = model.iter().filter(|(offset, run)| run.due_ms < 5 && is_first(**offset, run));
+                let now_ms = 5;
+                let due = model.iter().filter(|(offset, run)| run.due_ms < now_ms && is_first(**offset, run));
                 let due: BTreeSet<_> = due.map(|(offset, _)| *offset).collect();
-                for queue in [&queue, &again] {
-                    let found = queue.due(5).flat_map(|(start, run)| start..start + i64::from(run.len));
+                for queue in [&queue, &rebuilt] {
+                    let found = queue.due(now_ms).flat_map(|(start, run)| start..start + i64::from(run.len));
                     prop_assert_eq!(&found.into_iter().collect::<BTreeSet<_>>(), &due);
                     prop_assert_eq!(queue.pending() as usize, model.len());
                     prop_assert_eq!(

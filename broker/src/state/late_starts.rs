@@ -22,6 +22,7 @@ impl LateStarts {
         self.0.len()
     }
 
+    /// A `start` without a time removes the entry.
     pub(crate) fn set(&self, start: LateStart) {
         match start.at_ms {
             Some(_) => self
@@ -31,6 +32,7 @@ impl LateStarts {
         }
     }
 
+    /// Without a `topic`, removes the group's entries of all topics.
     pub(crate) fn remove(&self, group: &str, topic: Option<&str>) {
         match topic {
             Some(topic) => self.0.remove(topic, group),

@@ -122,7 +122,7 @@ impl QueueLocks {
     ) {
         let mut groups = self.groups.lock();
         if let Some(client_id) = holder {
-            let before = groups.entry(group).or_default().insert(
+            let replaced = groups.entry(group).or_default().insert(
                 queue,
                 QueueLock {
                     client_id,
@@ -130,11 +130,11 @@ impl QueueLocks {
                 },
             );
             self.count
-                .fetch_add(usize::from(before.is_none()), Ordering::Relaxed);
+                .fetch_add(usize::from(replaced.is_none()), Ordering::Relaxed);
         } else if let Some(locks) = groups.get_mut(&group) {
-            let before = locks.remove(&queue);
+            let removed = locks.remove(&queue);
             self.count
-                .fetch_sub(usize::from(before.is_some()), Ordering::Relaxed);
+                .fetch_sub(usize::from(removed.is_some()), Ordering::Relaxed);
             if locks.is_empty() {
                 groups.remove(&group);
             }
@@ -188,7 +188,9 @@ mod tests {
         let queue = MessageQueue::new("T", "b", 0);
         let try_lock = |group: &str, client: &str, now| {
             let granted = locks.renew(group, client, vec![queue.clone()], now).pop();
-            if let Some((queue, true)) = granted.clone() {
+            if let Some((queue, is_free)) = granted.clone()
+                && is_free
+            {
                 locks.set(group.into(), queue, Some(client.into()), now);
             }
             granted.is_some()
@@ -199,9 +201,9 @@ mod tests {
         assert!(!try_lock("G", "c2", LOCK_TTL_MS + 1));
         assert!(
             !locks.is_held_by("G", &queue, "c2"),
-            "a stranger cannot release it"
+            "a refused client does not hold the lock"
         );
-        assert!(try_lock("H", "c2", 0), "groups are apart");
+        assert!(try_lock("H", "c2", 0), "each group has its own lock");
         assert!(try_lock("G", "c2", 2 * LOCK_TTL_MS + 1), "expired");
         locks.set("G".into(), queue.clone(), None, 0);
         assert!(try_lock("G", "c1", 2 * LOCK_TTL_MS + 2));

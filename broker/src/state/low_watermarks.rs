@@ -22,7 +22,7 @@ impl Content {
 }
 
 impl LowWatermarks {
-    /// Counts the changes to this table. It can go down at a `swap`.
+    /// Counts the changes to this table. A `swap` exchanges the counts too, so the number can go down.
     pub(crate) fn revision(&self) -> u64 {
         self.0.read().revision
     }
@@ -38,8 +38,8 @@ impl LowWatermarks {
 
     /// The first offset of a queue that is not below its topic's low watermark.
     pub(crate) fn first_queue_offset(&self, topic: &str, queue_id: i32) -> i64 {
-        let all = self.0.read();
-        let watermark = all.topics.get(topic);
+        let content = self.0.read();
+        let watermark = content.topics.get(topic);
         watermark.map_or(0, |watermark| watermark.first_offset(queue_id))
     }
 
@@ -55,12 +55,13 @@ impl LowWatermarks {
 
     /// Raises a topic's low watermark. The log offset 0 removes it instead.
     pub(super) fn apply(&self, topic: String, watermark: LowWatermark) {
-        let mut all = self.0.write();
+        let mut content = self.0.write();
         if watermark.below == 0 {
-            all.topics_for_update().remove(&topic);
+            content.topics_for_update().remove(&topic);
             return;
         }
-        all.topics_for_update()
+        content
+            .topics_for_update()
             .entry(topic)
             .or_default()
             .raise(watermark);
@@ -69,8 +70,8 @@ impl LowWatermarks {
     /// Overwrites a topic's low watermark with a lower one, which makes expired messages readable again. Queues that
     /// `watermark` does not list keep their offsets.
     pub(super) fn lower(&self, topic: String, watermark: LowWatermark) {
-        let mut all = self.0.write();
-        let current = all.topics_for_update().entry(topic).or_default();
+        let mut content = self.0.write();
+        let current = content.topics_for_update().entry(topic).or_default();
         current.below = watermark.below;
         current.before_ms = watermark.before_ms;
         current.first_offsets.extend(watermark.first_offsets);

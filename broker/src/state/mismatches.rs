@@ -47,6 +47,7 @@ impl Mismatches {
             .kinds
             .iter()
             .find(|kind| !kind.is_missing_property())?;
-        (recent.mistyped * 2 > recent.checked).then(|| most_frequent.describe(recent.checked))
+        let is_majority_mistyped = recent.mistyped * 2 > recent.checked;
+        is_majority_mistyped.then(|| most_frequent.describe(recent.checked))
     }
 }

@@ -37,10 +37,10 @@ impl<V: Clone> NestedMap<V> {
             .collect()
     }
 
-    /// Yields one batch of values for each outer name.
+    /// Yields one batch of values for each outer name, for a snapshot.
     ///
-    /// Other changes may be written between two batches of a snapshot. A batch that was read in advance could undo such
-    /// a change on replay, so each is read only when the iterator reaches it.
+    /// Other changes may reach the journal between two of the batches. A batch that was read in advance could undo such
+    /// a change on replay, so each batch is read only when the iterator reaches it.
     pub(super) fn batches(&self) -> impl Iterator<Item = Vec<V>> {
         let names = Vec::from_iter(self.0.read().keys().cloned());
         names.into_iter().map(|outer| self.values_of(&outer))

@@ -210,7 +210,7 @@ impl OffsetTable {
         std::mem::take(&mut self.content.write().unwritten)
     }
 
-    /// Newer commits take precedence.
+    /// Puts back `commits` from `take_unwritten` that were not written. Commits made since then take precedence.
     pub(crate) fn requeue_unwritten(&self, mut commits: Offsets) {
         let mut content = self.content.write();
         for (group, topic, newer) in content.unwritten.iter() {
@@ -244,8 +244,8 @@ impl OffsetTable {
             content.all.remove_topic(topic);
             content.unwritten.remove_topic(topic);
         });
-        // If the master fails just after deleting a topic, a slave may apply the deletion only when it becomes master.
-        // It may have accepted commits for the deleted topic meanwhile.
+        // If the master fails just after deleting a topic, a slave may not apply the deletion until it becomes master.
+        // That slave may have accepted commits for the deleted topic meanwhile.
         self.slave_commits.lock().offsets.remove_topic(topic);
     }
 
@@ -262,12 +262,12 @@ impl OffsetTable {
         log_end: i64,
         work: impl FnOnce(&mut Offsets) -> R,
     ) -> R {
-        let mut kept = self.slave_commits.lock();
-        if kept.log_end != log_end {
+        let mut commits = self.slave_commits.lock();
+        if commits.log_end != log_end {
             let offsets = Offsets::default();
-            *kept = SlaveCommits { log_end, offsets };
+            *commits = SlaveCommits { log_end, offsets };
         }
-        work(&mut kept.offsets)
+        work(&mut commits.offsets)
     }
 
     /// Returns true at most once in `REFUSAL_LOG_INTERVAL_MS`, to limit the logging of refused new offsets.
@@ -392,12 +392,13 @@ mod tests {
     #[test]
     fn commits_on_a_slave_go_with_their_topic_or_group() {
         let table = OffsetTable::default();
+        let log_end = 100;
         for (group, topic) in [("G", "Deleted"), ("Deleted", "T"), ("G", "T")] {
-            table.with_slave_commits(100, |kept| kept.set(group, topic, 0, 5));
+            table.with_slave_commits(log_end, |kept| kept.set(group, topic, 0, 5));
         }
         table.remove_topic("Deleted");
         table.remove("Deleted", None);
-        let kept = table.with_slave_commits(100, std::mem::take);
+        let kept = table.with_slave_commits(log_end, std::mem::take);
         assert_eq!((kept.count(), kept.offset("G", "T", 0)), (1, Some(5)));
     }
 }

@@ -27,6 +27,7 @@ impl Ranges {
     }
 
     pub(crate) fn insert(&mut self, Range { mut start, mut end }: Range<i64>) {
+        // Absorb each range that overlaps or is adjacent to the new one.
         while let Some((&from, &to)) = self
             .0
             .range(..=end)

@@ -22,8 +22,8 @@ impl Tables {
             .unwrap_or(0)
     }
 
-    /// The requested retention, or else `fileReservedTime`. A retry topic without a requested retention may inherit a
-    /// longer one.
+    /// The retention that is requested for the topic (`reserve.time` or `deadLetterReserveTime`), or else
+    /// `fileReservedTime`. A retry topic without a requested retention may inherit a longer one.
     pub(crate) fn configured_retention_hours(
         &self,
         config: &BrokerConfig,

@@ -27,7 +27,7 @@ impl Seeks {
         } else {
             &pending - &change.queue_ids
         };
-        // Store the result as the change that would rebuild it.
+        // Store the result as a change that marks all these queues as pending, which is what a snapshot needs.
         change.is_pending = true;
         if change.queue_ids.is_empty() {
             self.0.remove(&change.group, &change.topic);
@@ -57,12 +57,16 @@ impl Seeks {
 }
 
 pub(crate) fn seek_changes(seek: &Seek) -> Vec<Change> {
-    let part = |ids: &[i32]| Seek {
+    let seek_for_ids = |ids: &[i32]| Seek {
         group: seek.group.clone(),
         topic: seek.topic.clone(),
         queue_ids: ids.iter().copied().collect(),
         is_pending: seek.is_pending,
     };
     let ids = Vec::from_iter(seek.queue_ids.iter().copied());
-    Vec::from_iter(ids.chunks(IDS_PER_CHANGE).map(part).map(Change::Seek))
+    Vec::from_iter(
+        ids.chunks(IDS_PER_CHANGE)
+            .map(seek_for_ids)
+            .map(Change::Seek),
+    )
 }

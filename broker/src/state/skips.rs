@@ -40,7 +40,7 @@ impl Skips {
         self.0.read(group, topic, end).flatten().unwrap_or(0)
     }
 
-    /// A forward jump adds the offsets that it passes. A backward jump forgets the skips from its target on.
+    /// A forward jump adds the offsets that it passes. A backward jump forgets the skips at and after its target.
     pub(super) fn apply(&self, change: Jumps) {
         self.0.update(&change.group, &change.topic, |skips| {
             skips.group.clone_from(&change.group);
@@ -56,6 +56,7 @@ impl Skips {
         });
     }
 
+    /// With `None`, removes the group's skips in all topics.
     pub(super) fn remove(&self, group: &str, topic: Option<&str>) {
         self.0.remove_one_or_all(group, topic);
     }

@@ -62,6 +62,7 @@ impl History {
         self.names.push_front(name.to_owned());
     }
 
+    /// Counts a change without a name, so that every reader has to read the whole table.
     fn record_replacement(&mut self) {
         self.change_count += 1;
         self.names.clear();
@@ -253,6 +254,7 @@ mod tests {
         assert_eq!(refresh(), ["a", "b", "cached"]);
         assert!(refresh().is_empty());
 
+        // Exactly `MAX_HISTORY` changes still fit into the history, but one more does not.
         table.remove(version, "b");
         (1..MAX_HISTORY).for_each(|_| set("c"));
         assert_eq!(refresh(), ["b", "c"]);

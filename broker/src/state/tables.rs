@@ -188,7 +188,8 @@ impl Tables {
         max_queues: usize,
         max_part_len: usize,
     ) -> impl Iterator<Item = Vec<Change>> {
-        let topics = self.topics.snapshot().1.into_iter().filter_map(|topic| {
+        let (_, listed_topics) = self.topics.snapshot();
+        let topics = listed_topics.into_iter().filter_map(|topic| {
             Some(vec![Change::Topic(
                 self.topics.version(),
                 self.topics.entry(&topic.topic_name)?,
@@ -205,7 +206,8 @@ impl Tables {
                     max_queues,
                 ))
             });
-        let groups = self.groups.snapshot().1.into_iter().filter_map(|group| {
+        let (_, listed_groups) = self.groups.snapshot();
+        let groups = listed_groups.into_iter().filter_map(|group| {
             Some(vec![Change::Group(
                 self.groups.version(),
                 self.groups.entry(&group.group_name)?,
@@ -240,8 +242,8 @@ impl Tables {
             .chain(std::iter::once_with(|| self.expiry.changes()))
             .chain(self.archived.snapshot_items(max_queues))
             .chain(groups)
-            // Applying POP state also sets the group's consumer offsets. If the group has since gone back to pulling,
-            // these offsets are stale, so the offset table comes afterwards and overwrites them.
+            // Applying in-flight state also sets the group's consumer offsets. If the group has since gone back to
+            // pulling, these offsets are stale, so the offset table comes afterwards and overwrites them.
             .chain(self.in_flight.snapshot_items(max_queues))
             .chain(offsets)
             .chain(self.late_starts.snapshot_items())
@@ -276,7 +278,7 @@ impl Tables {
             .chain(self.timers.changes())
     }
 
-    /// Calls `read` with a group's POP state in a queue. Returns `None` if there is no such state, or if it is stale
+    /// Calls `read` with a group's in-flight state in a queue. Returns `None` if there is none, or if it is stale
     /// because a pull consumer or a reset has moved the consumer offset away from the lowest unacknowledged offset.
     pub(crate) fn with_in_flight_queue<R>(
         &self,
@@ -302,7 +304,7 @@ impl Tables {
         })
     }
 
-    /// Swaps each table as a whole, so that readers never find one half built.
+    /// Takes the tables of `other`. Swaps each table as a whole, so that readers never find one half built.
     pub(crate) fn replace(&self, other: &Self) {
         // Swap the deployed filters first, so that no topic is served without them.
         self.deployed.swap(&other.deployed);

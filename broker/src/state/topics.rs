@@ -22,12 +22,12 @@ impl Item for TopicConfig {
     }
 
     fn read(json: &[u8]) -> Result<(DataVersion, Entries<Self>), BodyError> {
-        let mut all: FullTopicTable = decode_table(json)?;
+        let mut table: FullTopicTable = decode_table(json)?;
         // The map's key is authoritative for a topic's name.
-        for (name, topic) in &mut all.topic_config_table {
+        for (name, topic) in &mut table.topic_config_table {
             Arc::make_mut(&mut topic.base).topic_name.clone_from(name);
         }
-        Ok((all.data_version, all.topic_config_table))
+        Ok((table.data_version, table.topic_config_table))
     }
 
     fn remove_unsupported(extras: &mut TopicExtras) -> Vec<AttributeError> {

@@ -215,12 +215,12 @@ impl GetCache {
         if let Some(items) = known.and_then(|queues| queues.get(&queue_id)) {
             return items.clone();
         }
-        let key = format!("{topic}@{group}");
+        let topic_key = format!("{topic}@{group}");
         let queue_key = queue_key(group, topic, queue_id);
-        let latency_key = if by_queue { &queue_key } else { &key };
+        let latency_key = if by_queue { &queue_key } else { &topic_key };
         let items = Arc::new(GetItems {
-            message_count: stats.item(Kind::GroupGetNums, &key),
-            byte_count: stats.item(Kind::GroupGetSize, &key),
+            message_count: stats.item(Kind::GroupGetNums, &topic_key),
+            byte_count: stats.item(Kind::GroupGetSize, &topic_key),
             latency: stats.item(Kind::GroupGetLatency, latency_key),
             pulled: stats.pulled.of(&queue_key),
         });
@@ -263,9 +263,11 @@ mod tests {
                 sizes: Sizes::default(),
             };
             puts.count_messages(&stats, &stored);
-            gets.items(&stats, "group", topic, 0, false);
+            let by_queue = false;
+            gets.items(&stats, "group", topic, stored.queue_id, by_queue);
             (puts.topics.len(), gets.entry_count)
         };
+        // The second pass must add no entries.
         for topic in others.iter().chain(others) {
             use_topic(topic);
         }
@@ -289,6 +291,7 @@ mod tests {
             assert_eq!(stats.sums(kind), [("T".into(), sum)]);
         }
         let puts = stats.puts.of("T");
+        // The average of 2,066 bytes falls into the second bucket, from 1 to 4 KiB.
         let expected = Sizes {
             classes: [0, 3, 0, 0, 0, 0, 0],
             bytes: 6200,

@@ -90,17 +90,18 @@ impl Item {
             return BrokerStatsItem::default();
         };
         let sum = last.value - first.value;
-        let ratio = |divisor: i64, factor: f64| {
+        let scaled_sum_per = |divisor: i64, factor: f64| {
             if divisor > 0 {
                 sum as f64 * factor / divisor as f64
             } else {
                 0.0
             }
         };
+        let (elapsed_ms, events) = (last.at_ms - first.at_ms, last.times - first.times);
         BrokerStatsItem {
             sum,
-            tps: ratio(last.at_ms - first.at_ms, 1000.0),
-            avgpt: ratio(last.times - first.times, 1.0),
+            tps: scaled_sum_per(elapsed_ms, 1000.0),
+            avgpt: scaled_sum_per(events, 1.0),
         }
     }
 }
@@ -121,6 +122,7 @@ mod tests {
             item.add(10, 1);
             item.sample(Period::Minute, n * 10_000);
         }
+        // The 7 samples that are kept span 6 intervals of 10 s, each with one event of value 10.
         let figures = item.figures(Period::Minute);
         assert_eq!((figures.sum, figures.tps, figures.avgpt), (60, 1.0, 10.0));
         assert_eq!(item.figures(Period::Day), BrokerStatsItem::default());

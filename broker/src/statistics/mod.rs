@@ -103,6 +103,7 @@ pub struct Stats {
     generation: AtomicU64,
     broker_put: Arc<Item>,
     broker_get: Arc<Item>,
+    /// Indexed by the id of a delay level's queue.
     delay: Vec<DelayItems>,
     /// Size histograms of stored messages, by topic.
     pub puts: Table<Puts>,
@@ -117,7 +118,7 @@ pub struct Stats {
 }
 
 impl Stats {
-    /// Creates empty statistics.
+    /// `cluster` is the key under which the broker's totals are counted.
     pub fn new(cluster: &str, levels: &DelayLevels, now_ms: i64) -> Self {
         let mut stats = Self {
             counters_by_kind: Kind::ALL.iter().map(|_| Table::default()).collect(),
@@ -134,13 +135,13 @@ impl Stats {
         stats.broker_put = stats.item(Kind::BrokerPutNums, cluster);
         stats.broker_get = stats.item(Kind::BrokerGetNums, cluster);
         for queue_id in 0..levels.max_level().max(0) {
-            let put = format!("{}@{queue_id}", name::SCHEDULE_TOPIC);
-            let get = format!("{put}@{SCHEDULE_GROUP}");
+            let put_key = format!("{}@{queue_id}", name::SCHEDULE_TOPIC);
+            let get_key = format!("{put_key}@{SCHEDULE_GROUP}");
             let items = DelayItems {
-                put_nums: stats.item(Kind::QueuePutNums, &put),
-                put_size: stats.item(Kind::QueuePutSize, &put),
-                get_nums: stats.item(Kind::QueueGetNums, &get),
-                get_size: stats.item(Kind::QueueGetSize, &get),
+                put_nums: stats.item(Kind::QueuePutNums, &put_key),
+                put_size: stats.item(Kind::QueuePutSize, &put_key),
+                get_nums: stats.item(Kind::QueueGetNums, &get_key),
+                get_size: stats.item(Kind::QueueGetSize, &get_key),
             };
             stats.delay.push(items);
         }
@@ -151,7 +152,7 @@ impl Stats {
         &self.counters_by_kind[kind as usize]
     }
 
-    /// The item of a key. Created if it does not exist.
+    /// Finds or creates the counter of a key.
     pub fn item(&self, kind: Kind, key: &str) -> Arc<Item> {
         self.table(kind).of(key)
     }
@@ -292,7 +293,7 @@ impl Stats {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Takes a sample of every item.
+    /// Takes a sample of every counter.
     pub fn sample(&self, period: Period, now_ms: i64) {
         for item in self.counters_by_kind.iter().flat_map(Table::values) {
             item.sample(period, now_ms);
@@ -353,7 +354,8 @@ mod tests {
                 puts.count_messages(&stats, &stored);
             }
             stats.store.put_took(2, Duration::from_micros(3));
-            let items = gets.items(&stats, "G", "T", 0, true);
+            let (queue_id, by_queue) = (0, true);
+            let items = gets.items(&stats, "G", "T", queue_id, by_queue);
             items.took(1);
             stats.got(&items, 2, 300);
             stats.store.get_took(2, Duration::from_micros(3));

@@ -11,6 +11,7 @@ use crate::base::Mutex;
 
 #[derive(Debug, Default)]
 pub(crate) struct PullProgress {
+    /// The queue offset at which the group's next pull starts.
     next: AtomicI64,
     dropped: Mutex<DroppedRuns>,
 }

@@ -120,8 +120,8 @@ mod tests {
 
     #[test]
     fn messages_are_told_by_type_and_size() {
-        for (at, (of, _)) in MessageType::ALL.iter().enumerate() {
-            assert_eq!(*of as usize, at);
+        for (index, (message_type, _)) in MessageType::ALL.iter().enumerate() {
+            assert_eq!(*message_type as usize, index);
         }
         let puts = Puts::default();
         let mut sizes = Sizes::default();
@@ -134,7 +134,7 @@ mod tests {
         let all: Vec<_> = puts.by_type().collect();
         let expected = Sizes {
             classes: [4, 2, 0, 0, 0, 0, 2],
-            bytes: 2 * (2149 + (5 << 20)),
+            bytes: 2 * (100 + 1024 + 1025 + (5 << 20)),
         };
         assert_eq!(all, [("normal", expected), ("delay", Sizes::default())]);
         assert_eq!(expected.messages(), 8);

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 /// Only one in this many reads is timed, to keep the cost per message negligible.
 const TIME_ONE_IN: u32 = 32;
 
-/// Sums over the reads that were timed.
+/// Sums over the reads that were timed. The four stages are in nanoseconds.
 #[derive(Debug, Default)]
 pub struct SendStages {
     reads: AtomicU64,
@@ -142,12 +142,14 @@ mod tests {
         assert_eq!(timed(&sums), (0, 0));
         read(&mut timer, &sums, 5);
         assert_eq!(timed(&sums), (1, 5));
-        // Written again without a read.
+        // A write without a read, and reads without sends, are not counted.
         timer.written(&sums);
         (0..TIME_ONE_IN).for_each(|_| read(&mut timer, &sums, 0));
         assert_eq!(timed(&sums), (1, 5));
+        // Three more reads are timed, with two messages each.
         (0..3 * TIME_ONE_IN).for_each(|_| read(&mut timer, &sums, 2));
         assert_eq!(timed(&sums), (4, 11));
+        // The next read that would be timed is given up.
         (1..TIME_ONE_IN).for_each(|_| read(&mut timer, &sums, 2));
         timer.begin();
         timer.give_up();

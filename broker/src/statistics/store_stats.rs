@@ -27,10 +27,9 @@ const COARSE_BUCKETS: [(u64, &str); 13] = [
     (10_000, "[5~10s]"),
     (u64::MAX, "[10s~]"),
 ];
-/// Number of fine buckets per power of two.
-const STEPS: u64 = 8;
+const BUCKETS_PER_DOUBLING: u64 = 8;
 /// Number of fine buckets; they reach 2^40 µs.
-const FINE_BUCKETS: usize = 40 * STEPS as usize;
+const FINE_BUCKETS: usize = 40 * BUCKETS_PER_DOUBLING as usize;
 
 /// The cumulative counters, sampled once a second.
 #[derive(Debug, Clone, Copy, Default)]
@@ -105,27 +104,27 @@ fn local_day(now_ms: i64) -> i64 {
     (now_ms / 1000 + i64::from(offset)).div_euclid(86_400)
 }
 
-/// The fine bucket of a latency. Values below `STEPS` have a bucket each. Above that, the range between two powers of
-/// two is split into `STEPS` equal buckets.
+/// The fine bucket of a latency. Values below `BUCKETS_PER_DOUBLING` have a bucket each. Above that, the range between
+/// two powers of two is split into that many equal buckets.
 fn fine_bucket(micros: u64) -> usize {
-    if micros < STEPS {
+    if micros < BUCKETS_PER_DOUBLING {
         return micros as usize;
     }
     let exponent = u64::from(micros.ilog2());
-    let step = ((micros - (1 << exponent)) * STEPS) >> exponent;
-    // The smallest exponent here is 3, and its buckets start at index `STEPS`: hence the `- 2`.
-    (((exponent - 2) * STEPS + step) as usize).min(FINE_BUCKETS - 1)
+    let step = ((micros - (1 << exponent)) * BUCKETS_PER_DOUBLING) >> exponent;
+    // The smallest exponent here is 3, and its buckets start at index `BUCKETS_PER_DOUBLING`: hence the `- 2`.
+    (((exponent - 2) * BUCKETS_PER_DOUBLING + step) as usize).min(FINE_BUCKETS - 1)
 }
 
 /// The upper bound of a fine bucket, µs.
 fn fine_upper_bound(bucket: usize) -> u64 {
     let bucket = bucket as u64;
-    if bucket < STEPS {
+    if bucket < BUCKETS_PER_DOUBLING {
         return bucket;
     }
-    let exponent = bucket / STEPS + 2;
-    let step = bucket % STEPS;
-    (1 << exponent) + ((step + 1) << exponent) / STEPS
+    let exponent = bucket / BUCKETS_PER_DOUBLING + 2;
+    let step = bucket % BUCKETS_PER_DOUBLING;
+    (1 << exponent) + ((step + 1) << exponent) / BUCKETS_PER_DOUBLING
 }
 
 impl StoreFigures {
@@ -274,8 +273,8 @@ impl StoreFigures {
                 .map(|c| c.load(Ordering::Relaxed))
                 .collect(),
         };
-        let all: u64 = counts.iter().sum();
-        let rank = (all as f64 * quantile).ceil() as u64;
+        let total: u64 = counts.iter().sum();
+        let rank = (total as f64 * quantile).ceil() as u64;
         let mut seen = 0;
         for (bucket, count) in counts.iter().enumerate() {
             seen += count;
@@ -311,6 +310,7 @@ mod tests {
         for second in 0..=11 {
             figures.tick(second * 1000, second as u64 * 5);
         }
+        // Only the window of 10 s is full. The other two are empty strings.
         assert_eq!(figures.rates(Rate::Put), "5.0  ");
         assert_eq!(figures.rates(Rate::Given), "0.0  ");
     }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// One counter, shared by all producer groups.
+/// Chooses which producer to ask. All producer groups share its one counter.
 #[derive(Debug, Default)]
 pub struct Asker {
     counter: AtomicUsize,

@@ -10,7 +10,7 @@ pub(super) struct RoundRules {
     /// When the round started.
     pub(super) start_ms: i64,
     pub(super) now_ms: i64,
-    /// The default immunity time.
+    /// The default immunity time, during which a new transaction is not checked.
     pub(super) immunity_ms: i64,
     /// The number of checks after which a message is discarded.
     pub(super) max_checks: i64,
@@ -108,21 +108,21 @@ mod tests {
     fn a_round_ends_at_a_young_message_and_checks_an_old_one() {
         assert_eq!(aged(5_999).decide(&RULES), Decision::EndRound);
         assert_eq!(aged(6_000).decide(&RULES), Decision::AskProducer);
-        let fresh = HalfMessageInfo {
+        let stored_in_this_round = HalfMessageInfo {
             stored_ms: RULES.start_ms,
             ..aged(60_000)
         };
-        assert_eq!(fresh.decide(&RULES), Decision::EndRound);
+        assert_eq!(stored_in_this_round.decide(&RULES), Decision::EndRound);
     }
 
     #[test]
     fn the_immunity_time_of_a_message_replaces_that_of_the_broker() {
-        let own = |ms| HalfMessageInfo {
+        let with_immunity = |ms| HalfMessageInfo {
             custom_immunity_ms: Some(ms),
             ..aged(30_000)
         };
-        assert_eq!(own(60_000).decide(&RULES), Decision::Requeue);
-        assert_eq!(own(30_000).decide(&RULES), Decision::AskProducer);
+        assert_eq!(with_immunity(60_000).decide(&RULES), Decision::Requeue);
+        assert_eq!(with_immunity(30_000).decide(&RULES), Decision::AskProducer);
         let young = HalfMessageInfo {
             custom_immunity_ms: Some(1_000),
             ..aged(2_000)
@@ -130,7 +130,7 @@ mod tests {
         assert_eq!(
             young.decide(&RULES),
             Decision::AskProducer,
-            "shorter than the others' too"
+            "a custom immunity time also applies if it is shorter than the default"
         );
     }
 

@@ -63,7 +63,7 @@ pub(crate) struct RepeatedEnd {
 }
 
 impl Transactions {
-    /// The half message that the request names, or its current copy if retention has deleted it.
+    /// The half message that the request names, or its current copy if retention has deleted the original.
     pub(crate) fn half_of(
         &self,
         header: &EndTransactionRequest<'_>,
@@ -193,11 +193,12 @@ fn is_rolled_back(store: &Store, half: &MessageView, log_end: i64) -> Result<boo
     }
     let topic = name::TRANS_OP_HALF_TOPIC;
     let key = rollback_key(original_offset);
+    let (begin_ms, end_ms) = (0, i64::MAX);
     let found = store
         .reader()
-        .query_unlimited(topic, &key, MAX_RECORDS, 0, i64::MAX)?
+        .query_unlimited(topic, &key, MAX_RECORDS, begin_ms, end_ms)?
         .records;
-    let is_complete = found.len() < MAX_RECORDS;
+    let is_search_complete = found.len() < MAX_RECORDS;
     let mut records = found
         .into_iter()
         .filter_map(|record| MessageView::parse(record).ok());
@@ -207,7 +208,7 @@ fn is_rolled_back(store: &Store, half: &MessageView, log_end: i64) -> Result<boo
         // No rollback was found, but retention has deleted the half message while this request waited, and may have
         // deleted the rollback with it.
         Err(unknown("retention has deleted its records"))
-    } else if is_complete {
+    } else if is_search_complete {
         Ok(false)
     } else {
         Err(unknown("too many keys in the index have the same hash"))
@@ -258,8 +259,8 @@ impl EndPlan {
             self.properties = properties.as_bytes().to_vec();
             return Ok(());
         };
-        let text = delay_queue.level.to_string();
-        let delayed = with_properties(properties, &[(property::DELAY, &text)]);
+        let level_text = delay_queue.level.to_string();
+        let delayed = with_properties(properties, &[(property::DELAY, &level_text)]);
         self.properties = delayed.into_string().into_bytes();
         self.topic = delay_queue.topic.to_owned();
         self.queue_id = delay_queue.queue_id;
@@ -306,17 +307,21 @@ impl EndPlan {
             duplicates =
                 topic.and_then(|topic| transactions.repeats.duplicates_of(topic, &self.half));
         }
-        let delivers = self.commit
-            && !duplicates
-                .as_ref()
-                .is_some_and(|duplicates| duplicates.has_committed);
+        let is_committed_already = duplicates
+            .as_ref()
+            .is_some_and(|duplicates| duplicates.has_committed);
+        let delivers = self.commit && !is_committed_already;
         // A message to deliver forms one batch with the op message, so the store accepts both or neither.
         let op = AppendMessage {
             joins_previous: delivers,
             ..op
         };
         let records = [self.committed_message(), op];
-        let records = &records[usize::from(!delivers)..];
+        let records = if delivers {
+            &records[..]
+        } else {
+            &records[1..]
+        };
         let outcomes = transactions.log.append_copies(&mut writer, records)?;
         if let Some(Err(error)) = outcomes.first() {
             return Err(append_refusal(&transactions.store, config, error));
@@ -347,8 +352,8 @@ impl EndPlan {
     }
 }
 
-/// Ends the transaction of `duplicate`, because another transaction has just committed the same message. If it stayed
-/// open, it could be committed after the deduplication window, and store the message twice.
+/// Ends the transaction of `duplicate`, because another transaction has just committed the same message. If the
+/// duplicate stayed open, it could be committed after the deduplication window, and store the message twice.
 fn end_duplicate(
     transactions: &Transactions,
     writer: &mut Writer<'_, StoreLog>,

@@ -24,9 +24,11 @@ use super::end::rollback_properties;
 pub(super) const QUEUE: i32 = 0;
 /// How long a commit or rollback waits for the newest half messages to be dispatched.
 const DISPATCH_WAIT: Duration = Duration::from_secs(2);
+/// The tag by which an op message is recognised.
 const OP_TAG: &str = "d";
 /// A property of a half message's copy: the transaction's start time, if that differs from the message's born time.
 pub(crate) const STARTED_MS_PROPERTY: &str = "TRANSACTION_BEGUN_MS";
+/// How many messages are read from a queue at a time.
 pub(super) const BATCH: usize = 32;
 
 pub(super) fn numeric_property(properties: Properties<'_>, name: &str) -> Option<i64> {
@@ -39,7 +41,8 @@ pub(crate) fn real_queue<'m>(properties: Properties<'m>) -> Option<(&'m str, i32
     Some((topic, properties.get(property::REAL_QID)?.parse().ok()?))
 }
 
-/// `body` is the queue offset, as text, of the half message (original or copy) to mark as done.
+/// `original_offset` is the queue offset of the original half message, which identifies the transaction. `body` is the
+/// queue offset, as text, of the half message (original or copy) to mark as done.
 pub(super) fn op_message<'m>(
     transactions: &Transactions,
     original_offset: i64,
@@ -48,14 +51,20 @@ pub(super) fn op_message<'m>(
     properties: &'m PropertiesBuf,
 ) -> AppendMessage<'m> {
     let topic = name::TRANS_OP_HALF_TOPIC;
-    let born = (
+    let born_time_and_host = (
         transactions.clock.now_ms(),
         transactions.identity.store_host,
     );
     AppendMessage {
         // In an op message, this field holds the origin instead of a log offset.
         prepared_transaction_offset: Origin::EndsTransaction(original_offset).encode(),
-        ..internal_message(topic, queue_id, born, body.as_bytes(), properties)
+        ..internal_message(
+            topic,
+            queue_id,
+            born_time_and_host,
+            body.as_bytes(),
+            properties,
+        )
     }
 }
 
@@ -78,9 +87,9 @@ pub(super) fn half_offset_marked_by(op: &MessageView) -> Option<i64> {
 pub(super) fn started_ms(half: &MessageView) -> i64 {
     let is_copy = matches!(Origin::of(half), Some(Origin::ContinuesTransaction(_)));
     // Trust the property only on the broker's own copies, since a producer could have sent it too.
-    let recorded = numeric_property(half.properties(), STARTED_MS_PROPERTY).filter(|_| is_copy);
-    let of_record = half.born_timestamp().min(half.store_timestamp());
-    of_record.min(recorded.unwrap_or(of_record))
+    let property_ms = numeric_property(half.properties(), STARTED_MS_PROPERTY).filter(|_| is_copy);
+    let record_ms = half.born_timestamp().min(half.store_timestamp());
+    record_ms.min(property_ms.unwrap_or(record_ms))
 }
 
 /// Refuses to commit or copy a half message whose topic was deleted. See [`is_target_topic_deleted`].
@@ -144,8 +153,8 @@ fn find_copy(
         let batch = queue.range(from..offsets.end.min(from + BATCH as i64))?;
         let batch: Vec<_> = batch.collect::<Result<_, _>>()?;
         let mut halves = queue.messages(&batch)?.into_iter().flatten();
-        let continues = Some(Origin::ContinuesTransaction(original_offset));
-        if let Some(copy) = halves.find(|half| Origin::of(&half.record) == continues) {
+        let origin_of_copy = Some(Origin::ContinuesTransaction(original_offset));
+        if let Some(copy) = halves.find(|half| Origin::of(&half.record) == origin_of_copy) {
             return Ok(Some(copy.record));
         }
     }
@@ -215,5 +224,6 @@ pub(super) fn count_end(transactions: &Transactions, half: &MessageView, ending:
     let born_ms = half.born_timestamp();
     let age_ms = transactions.clock.now_ms() - born_ms;
     let stats = transactions.stats.transactions.of(topic);
-    stats.ended(ending, age_ms, born_ms >= transactions.started_ms);
+    let began_after_broker_start = born_ms >= transactions.started_ms;
+    stats.ended(ending, age_ms, began_after_broker_start);
 }

@@ -44,6 +44,7 @@ pub(crate) struct Transactions {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) identity: Arc<Identity>,
     pub(crate) clock: Clock,
+    /// When this broker started.
     pub(crate) started_ms: i64,
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,
@@ -54,6 +55,7 @@ pub(crate) struct Transactions {
     pub(crate) waiting: Arc<Waiting>,
     pub(crate) producers: Arc<dyn Producers>,
     pub(crate) repeats: Arc<dyn CommitDedup>,
+    /// The open transactions that cannot be checked, counted by producer group.
     pub(crate) unasked: Mutex<unasked::UnreachableGroups>,
     pub(crate) stopping: CancellationToken,
 }

@@ -16,7 +16,7 @@ use crate::log::{DiskAllowance, PendingChange};
 use super::{Transactions, half};
 
 impl Transactions {
-    /// `id` is the message id that contains the half message's log offset.
+    /// `id` is the offset id of the half message, which encodes its log offset.
     pub(crate) fn resume(&self, id: Option<&str>) -> Result<PendingChange, Refusal> {
         let durability = self.log.capture_durability();
 

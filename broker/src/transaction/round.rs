@@ -1,7 +1,7 @@
 //! The periodic check of open transactions (`TransactionalMessageServiceImpl` of RocketMQ 4.9.8).
 //!
-//! A round stops at the first half message that is too young to check. A requeued copy carries the number of checks so
-//! far.
+//! A round stops at the first half message that is too young to check. An open transaction that the round passes is
+//! *requeued*: its half message is copied to the end of the queue, with the number of checks so far.
 //!
 //! `begin_round` reads the op messages. `scan_next_batch` and `ask_producers` then alternate. Last, `finish` stores the
 //! positions in the half queue and the op queue as offsets of the group `CID_RMQ_SYS_TRANS`.
@@ -9,7 +9,7 @@
 //! Differences from 4.9.8:
 //!
 //! * All op messages are read before a producer is asked, even those that arrived during the round.
-//! * Requeuing a message during a custom immunity time does not count as a check.
+//! * Requeuing a message during a custom immunity time (the wait before its first check) does not count as a check.
 //! * A round in which no producer is connected does not count as a check either, until the message is older than
 //!   `transactionWaitForProducerMillis`.
 //! * Ending a half message also ends its copies.
@@ -81,12 +81,13 @@ impl Transactions {
     pub(crate) async fn check_transactions(self: Arc<Self>) {
         let mut last_check = tokio::time::Instant::now();
         loop {
-            let period = self.config.get().broker.transaction_check_interval.max(100) as u64;
-            let next_check = Duration::from_millis(period).saturating_sub(last_check.elapsed());
+            let period_ms = self.config.get().broker.transaction_check_interval.max(100) as u64;
+            let until_next_check =
+                Duration::from_millis(period_ms).saturating_sub(last_check.elapsed());
             let moves_below = tokio::select! {
                 biased;
                 () = self.stopping.cancelled() => return,
-                () = tokio::time::sleep(next_check) => None,
+                () = tokio::time::sleep(until_next_check) => None,
                 () = self.waiting.state.half_messages_block_cleanup.notified() => {
                     Some(self.waiting.moves_below().unwrap_or(0))
                 }
@@ -121,7 +122,8 @@ impl Transactions {
         in_thread(move || round.finish()).await
     }
 
-    /// Prepares a round. Returns `None` if this broker is not the master, or has never stored a half message.
+    /// Prepares a round. Returns `None` if this broker is not the master, is fenced, or has never stored a half
+    /// message.
     fn begin_round(self: &Arc<Self>, moves_below: Option<i64>) -> Option<Round> {
         let reader = self.store.reader();
         let durability = self.log.capture_durability().allow_without_slave();
@@ -202,7 +204,8 @@ impl Round {
     }
 
     fn finish(self) {
-        self.save_progress(self.initial_offsets.0, self.initial_offsets.1);
+        let (half_before, op_before) = self.initial_offsets;
+        self.save_progress(half_before, op_before);
         if self.moves_below.is_some() {
             self.transactions
                 .waiting
@@ -347,8 +350,8 @@ impl Round {
         }
     }
 
-    /// The op messages are consulted too, because `ended_transactions` lacks the transactions that ended under RocketMQ
-    /// or an earlier release. An op message may mark this message or its original.
+    /// Checks both the table `ended_transactions` and the op messages, because the table lacks the transactions that
+    /// ended under RocketMQ or an earlier release. An op message may mark this message or its original.
     fn has_ended(&self, message: &MessageView) -> bool {
         let original =
             half::numeric_property(message.properties(), property::TRAN_PREPARED_QUEUE_OFFSET);
@@ -370,7 +373,7 @@ impl Round {
         added: &[(&str, &str)],
     ) -> Result<(PropertiesBuf, AppendResult), Refusal> {
         let transactions = &self.transactions;
-        let original = message.properties();
+        let original_properties = message.properties();
         let started_ms = half::started_ms(message);
         let mut added = added.to_vec();
         let started_text = started_ms.to_string();
@@ -379,18 +382,18 @@ impl Round {
         //
         // An existing value is always overwritten, because the producer may have forwarded it from a consumed message.
         if started_ms != message.born_timestamp()
-            || original.get(half::STARTED_MS_PROPERTY).is_some()
+            || original_properties.get(half::STARTED_MS_PROPERTY).is_some()
         {
             added.push((half::STARTED_MS_PROPERTY, &started_text));
         }
-        let mut properties = with_properties(original, &added);
+        let mut properties = with_properties(original_properties, &added);
         if !copy_fits(
             message,
             topic,
             properties.as_str().len(),
             &transactions.store,
         ) {
-            properties = with_properties(original, &[]);
+            properties = with_properties(original_properties, &[]);
         }
         let disk_allowance = match self.moves_below {
             Some(_) => transactions
@@ -517,9 +520,9 @@ impl Round {
             .ops
             .iter()
             .find(|(_, ended_half_offset)| *ended_half_offset >= Some(self.next_half));
-        let op = first_needed.map_or(self.next_op, |(op, _)| *op);
-        if op != op_before {
-            offsets.commit(group, name::TRANS_OP_HALF_TOPIC, QUEUE, op);
+        let op_offset = first_needed.map_or(self.next_op, |(offset, _)| *offset);
+        if op_offset != op_before {
+            offsets.commit(group, name::TRANS_OP_HALF_TOPIC, QUEUE, op_offset);
         }
         if self.asked + self.discarded > 0 {
             tracing::info!(

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 const MAX_GROUPS: usize = 100;
 const MAX_NAME_LEN: usize = 255;
 
-/// For each producer group: the number of such transactions, and the queue offset of the newest requeued copy.
+/// For each producer group: the number of transactions that cannot be checked, and the queue offset of the newest copy
+/// with which one of their half messages was requeued.
 #[derive(Default)]
 pub(crate) struct UnreachableGroups(BTreeMap<String, (usize, i64)>);
 
@@ -19,8 +20,9 @@ impl UnreachableGroups {
     pub(super) fn add(&mut self, group: &str, copy_offset: i64) {
         let group = format!("{group:.MAX_NAME_LEN$}");
         if self.0.len() < MAX_GROUPS || self.0.contains_key(&group) {
-            let entry = self.0.entry(group).or_default();
-            *entry = (entry.0 + 1, copy_offset);
+            let (count, newest_copy_offset) = self.0.entry(group).or_default();
+            *count += 1;
+            *newest_copy_offset = copy_offset;
         }
     }
 
@@ -29,7 +31,8 @@ impl UnreachableGroups {
     /// A round that stopped before a group's newest copy may have missed that group. Such a group keeps its old count,
     /// unless the round has counted it again.
     pub(super) fn update(&mut self, latest_round: Self, scanned_to: i64) {
-        for (group, (count, copy_offset)) in std::mem::replace(self, latest_round).0 {
+        let previous = std::mem::replace(self, latest_round);
+        for (group, (count, copy_offset)) in previous.0 {
             if copy_offset >= scanned_to && self.0.len() < MAX_GROUPS {
                 self.0.entry(group).or_insert((count, copy_offset));
             }

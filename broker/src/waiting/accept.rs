@@ -33,8 +33,8 @@ fn future_timer<'p>(
     Ok((due_ms > now_ms).then_some((timer, due_ms)))
 }
 
-/// Returns a message's due time, or `None` for immediate delivery. Refuses a timer if timers are disabled or it is too
-/// far ahead.
+/// Returns a message's due time, or `None` for immediate delivery. Refuses a future due time if timers are disabled,
+/// or if that time is too far ahead.
 pub(crate) fn validated_due_ms(
     properties: Properties<'_>,
     config: &BrokerConfig,

@@ -63,7 +63,7 @@ impl Waiting {
         let tables = self.log.tables();
         for queue in WaitQueue::all(&self.store) {
             let offsets = queue.waiting_offsets(tables);
-            let counted = census
+            let previous_end = census
                 .counted_to
                 .insert(queue.kind, offsets.end)
                 .unwrap_or(0);
@@ -74,8 +74,9 @@ impl Waiting {
             };
             let mut read_bytes = 0;
             for start in
-                (offsets.start.max(counted)..offsets.end).step_by(TIMERS_PER_BLOCK as usize)
+                (offsets.start.max(previous_end)..offsets.end).step_by(TIMERS_PER_BLOCK as usize)
             {
+                // A `Timer` is the queue entry of any kind of waiting message.
                 for timer in queue.range(start..offsets.end.min(start + TIMERS_PER_BLOCK))? {
                     let timer = timer?;
                     if self.is_finished(queue.kind, &timer) {
@@ -116,9 +117,9 @@ impl Waiting {
     ) {
         let WaitingRecord { record, topic, .. } = waiting;
         if kind == RemainsKind::Transactions {
-            let first = first_half_offset(&record);
-            if !self.log.tables().ended_transactions.contains(first)
-                && census.transactions.insert(first)
+            let first_offset = first_half_offset(&record);
+            if !self.log.tables().ended_transactions.contains(first_offset)
+                && census.transactions.insert(first_offset)
             {
                 let expires_ms = record
                     .born_timestamp()

@@ -1,7 +1,8 @@
 //! Copies timers and delayed messages to their topics when they are due, or to the end of the log when their file is to
 //! be deleted. Each copy carries an `Origin`, so one append both stores the copy and marks the original as finished.
 //!
-//! Throughout this file, the argument `level` is a delayed message's delay level, and `None` for a timer.
+//! Throughout this file, the argument `level` is a delayed message's delay level, and `None` for a timer. The struct
+//! `Timer` stands for a waiting message of either kind.
 
 use minimq_protocol::code::response;
 use minimq_protocol::message::{BLANK_LEN, MessageView};
@@ -219,7 +220,10 @@ impl Waiting {
 
     fn count_delivery(&self, level: Option<i32>, timer: &Timer, now_ms: i64) {
         match level {
-            Some(level) => self.stats.delivered(level - 1, 1, timer.size as usize),
+            Some(level) => {
+                let (queue_id, count) = (level - 1, 1);
+                self.stats.delivered(queue_id, count, timer.size as usize)
+            }
             None => self.timers.count_lateness(now_ms - timer.due_ms),
         }
     }
@@ -235,6 +239,7 @@ fn origin(level: Option<i32>, &Timer { offset, .. }: &Timer) -> Origin {
 fn is_done(level: Option<i32>, timer: &Timer, tables: &Tables) -> bool {
     match level {
         Some(level) => tables.delay.offset(level) > Some(timer.offset),
+        // The table has the finished timers.
         None => tables.timers.contains(timer.offset),
     }
 }

@@ -103,13 +103,12 @@ impl Waiting {
             };
             let message = self.to_list_item(&waiting);
             // The key index compares only hashes, so check the key itself.
-            if (message.id == key
+            let has_key = message.id == key
                 || message
                     .keys
                     .split(' ')
-                    .any(|message_key| message_key == key))
-                && sort_key(&message) > cursor.after
-            {
+                    .any(|message_key| message_key == key);
+            if has_key && sort_key(&message) > cursor.after {
                 matches.insert(Timer {
                     due_ms: message.due_timestamp,
                     offset: message.timer_offset,
@@ -143,8 +142,8 @@ impl Waiting {
             |timer| {
                 messages.extend(self.read_if_for_topic(queue, timer, &topic)?);
                 records_read += 1;
-                // True ends the page.
-                Ok(messages.len() == max || records_read == MAX_RECORDS_READ)
+                let ends_page = messages.len() == max || records_read == MAX_RECORDS_READ;
+                Ok(ends_page)
             },
         )?;
         Ok(build_page(messages, last))

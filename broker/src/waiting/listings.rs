@@ -77,7 +77,7 @@ impl ListingCache<Schedule> {
             for (index, timer) in timers.iter().enumerate() {
                 if ends_page(*timer)? {
                     let after = (timer.due_ms, timer.offset);
-                    // Put the rest back for the next page.
+                    // Put the rest back for the next page. They go one by one, because `add` takes timers of one block.
                     timers[index + 1..]
                         .chunks(1)
                         .for_each(|later| remaining.add(later));
@@ -98,6 +98,7 @@ mod tests {
 
     use super::*;
 
+    /// A timer queue (the due times by offset), and the number of blocks read from it.
     struct CountedReads(Vec<i64>, Cell<usize>);
 
     impl TimerEntries for CountedReads {
@@ -119,21 +120,24 @@ mod tests {
         full_schedule.load_new(&queue.0, &finished).unwrap();
         let listings = ListingCache::default();
         let mut listed = Vec::new();
-        let mut next = Some((-1, 0));
+        let before_first_timer = (-1, 0);
+        let mut next = Some(before_first_timer);
         while let Some(after) = next {
             let page = PageCursor {
                 topic: "T".into(),
                 key: None,
                 after,
             };
-            let list = |timer: Timer| {
+            let ends_page = |timer: Timer| {
                 listed.push(timer.due_ms);
                 Ok(listed.len() % 100 == 0)
             };
             next = listings
-                .visit_page(page, || full_schedule.clone(), &queue, &finished, list)
+                .visit_page(page, || full_schedule.clone(), &queue, &finished, ends_page)
                 .unwrap();
-            assert!(queue.1.take() <= 2);
+            // A page of 100 timers spans at most two blocks of 128.
+            let blocks_read = queue.1.take();
+            assert!(blocks_read <= 2);
         }
         assert_eq!(listed, queue.0);
     }

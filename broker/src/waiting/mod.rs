@@ -1,8 +1,8 @@
 //! Waiting messages: timers, messages with a delay level (including retries), and half messages. These rules hold for
 //! all of them:
 //!
-//! - Neither retention nor the cleaning of a full disk deletes a waiting message. Master and slaves keep its commit log
-//!   file until the master has moved the message. Disk space is reserved for these moves.
+//! - Neither retention nor the cleaning of a full disk deletes a waiting message. Master and slaves keep the
+//!   message's log file until the master has moved the message. Disk space is reserved for these moves.
 //! - A message is never delivered early, even if it was stored under a different or wrong clock.
 //! - A message is dropped if its topic is deleted, and never reaches a later topic of that name.
 //!
@@ -139,6 +139,7 @@ mod tests {
         });
         drop(output);
         let log = std::fs::read_to_string(folder.path().join("broker.log")).unwrap();
+        // One line for the first failure, and one for the end of the series.
         assert!(
             log.lines().count() == 2 && log.ends_with("count=50\n"),
             "{log}"

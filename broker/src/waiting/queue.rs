@@ -1,7 +1,8 @@
 //! Reads the internal queues in which messages wait: one for timers, one for each delay level, and one for half
 //! messages.
 //!
-//! For timers and delay levels, a queue entry's tags code holds the due time.
+//! For timers and delay levels, a queue entry's tags code holds the due time. The type `Timer` stands for an entry of
+//! any of these queues.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ pub(crate) enum WaitKind {
     HalfMessages,
 }
 
-/// One internal queue of waiting messages. It exists only once it has had a message.
+/// One internal queue of waiting messages. The store has no such queue before its first message.
 pub(crate) struct WaitQueue<'s> {
     pub(crate) kind: WaitKind,
     store: &'s Store,
@@ -112,13 +113,13 @@ impl<'s> WaitQueue<'s> {
             .map(|timer| (PhysicalOffset(timer.log_offset), timer.size as usize))
             .collect();
         let mut records = intact_records(self.store, &locations)?.into_iter();
-        let message = |timer: &Timer| {
+        let next_message = |timer: &Timer| {
             let found = (timer.size > 0).then(|| records.next()?).flatten();
             let record = self.checked_record(timer, found)?;
             Ok(record
                 .and_then(|record| WaitingRecord::of(MessageView::parse(record).ok()?, self.store)))
         };
-        timers.iter().map(message).collect()
+        timers.iter().map(next_message).collect()
     }
 
     /// Verifies the queue entry of `timer` against `found`, the record that was read for it, and repairs a damaged
@@ -191,8 +192,9 @@ impl TimerEntries for WaitQueue<'_> {
 
     fn read(&self, block: i64, bits: u128) -> Result<Vec<Timer>, StoreError> {
         let start = block * TIMERS_PER_BLOCK;
-        let offsets = start + i64::from(bits.trailing_zeros())
-            ..start + TIMERS_PER_BLOCK - i64::from(bits.leading_zeros());
+        let first_selected = start + i64::from(bits.trailing_zeros());
+        let after_last_selected = start + TIMERS_PER_BLOCK - i64::from(bits.leading_zeros());
+        let offsets = first_selected..after_last_selected;
         let entries = self.entries(offsets.clone())?;
         offsets
             .zip(entries)

@@ -66,6 +66,7 @@ impl Waiting {
             )));
         }
         let finished = &self.log.tables().timers;
+        // Each copy's queue offset, and whether the copy is finished.
         let finished_states = |copies: &[MessageView]| -> Vec<(i64, bool)> {
             copies
                 .iter()
@@ -113,16 +114,17 @@ impl Waiting {
             }
             let writer = self.log.writer()?;
             let current_states = finished_states(&copies);
-            if current_states == std::mem::replace(&mut previous_states, current_states.clone()) {
+            if current_states == previous_states {
                 break (
                     writer,
                     current_states
                         .into_iter()
-                        .filter(|(_, is_done)| !is_done)
+                        .filter(|(_, is_finished)| !is_finished)
                         .map(|(offset, _)| offset)
                         .collect::<Vec<_>>(),
                 );
             }
+            previous_states = current_states;
         };
         writer.write(unfinished_offsets.iter().copied().map(Change::timer_done))?;
         let end = writer.end();
@@ -146,7 +148,7 @@ impl Waiting {
     /// Whether a timer was recalled: it is finished, but its message has not reached `topic`. May wait for the disk and
     /// for the index.
     pub(crate) fn is_recalled(&self, timer: &MessageView, topic: &str) -> Result<bool, Refusal> {
-        // Without a unique id and the key index, the timer cannot have been recalled.
+        // A recall needs both a unique id and the key index.
         let (Some(id), Some(_)) = (timer.unique_key(), self.store.indexer()) else {
             return Ok(false);
         };

@@ -35,8 +35,8 @@ impl RetainedLog {
     /// The log offset of a queue's first waiting message. If it cannot be read, returns the current `from`, so that
     /// retention does not advance.
     fn first_log_offset(&mut self, queue: &WaitQueue<'_>, queue_offset: i64) -> i64 {
-        if let Some(&(known, log_offset)) = self.first_waiting.get(&queue.kind)
-            && known == queue_offset
+        if let Some(&(cached_queue_offset, log_offset)) = self.first_waiting.get(&queue.kind)
+            && cached_queue_offset == queue_offset
         {
             return log_offset;
         }
@@ -65,7 +65,8 @@ impl Waiting {
         );
     }
 
-    /// The log is flushed and confirmed up to `durable_end`.
+    /// Returns the log offset from which waiting messages need the log. The log is flushed and confirmed up to
+    /// `durable_end`.
     fn retain_from(&self, durable_end: i64) -> i64 {
         // Messages after this offset may not be in their consume queues yet.
         let dispatched = self.store.dispatcher().position().get();
@@ -75,12 +76,12 @@ impl Waiting {
         if queues.is_empty() {
             return dispatched;
         }
-        let waiting = || queues.iter().filter(|(offsets, _)| !offsets.is_empty());
-        self.set_any_waiting(waiting().next().is_some());
+        let nonempty_queues = || queues.iter().filter(|(offsets, _)| !offsets.is_empty());
+        self.set_any_waiting(nonempty_queues().next().is_some());
         let retained = &mut *self.state.retained.lock();
         if retained.pending.is_none() {
-            let log_offsets =
-                waiting().map(|(offsets, queue)| retained.first_log_offset(queue, offsets.start));
+            let log_offsets = nonempty_queues()
+                .map(|(offsets, queue)| retained.first_log_offset(queue, offsets.start));
             let from = log_offsets.fold(dispatched, i64::min);
             retained.pending = Some((from, self.log.end()));
         }
@@ -103,9 +104,9 @@ impl Waiting {
     }
 
     fn set_any_waiting(&self, is_any: bool) {
-        let known = &self.state.reserve.is_any_waiting;
-        if known.load(Ordering::Relaxed) != is_any {
-            known.store(is_any, Ordering::Relaxed);
+        let flag = &self.state.reserve.is_any_waiting;
+        if flag.load(Ordering::Relaxed) != is_any {
+            flag.store(is_any, Ordering::Relaxed);
             self.update_disk_reserve();
         }
     }

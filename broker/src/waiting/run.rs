@@ -99,7 +99,7 @@ impl Waiting {
             .iter()
             .find_map(|served| served.as_ref().err());
         self.state.record_outcome(Work::DelayLevels, failure);
-        // Half messages are moved by the transaction checker.
+        // The transaction checker moves half messages. Wake it if any must move, or else clear its last failure.
         if self.half_messages_block_cleanup() {
             self.state.half_messages_block_cleanup.notify_one();
         } else {
@@ -118,6 +118,11 @@ impl Waiting {
             return false;
         };
         let offsets = queue.waiting_offsets(self.log.tables());
-        !offsets.is_empty() && queue.log_offset(offsets.start).ok().flatten() < Some(delete_below)
+        if offsets.is_empty() {
+            return false;
+        }
+        // `None` (the record is lost, or its entry is unreadable) compares below every `Some`.
+        let oldest_log_offset = queue.log_offset(offsets.start).ok().flatten();
+        oldest_log_offset < Some(delete_below)
     }
 }

@@ -1,6 +1,7 @@
-//! Orders timers by due time, whereas their queue has them in arrival order. Memory holds only the earliest timer of
-//! each block. When that timer is due, the block's other timers are read from the queue. So ten million timers take a
-//! few megabytes, however their times are spread.
+//! Orders timers by due time, whereas their queue has them in arrival order. A *block* is `TIMERS_PER_BLOCK`
+//! consecutive offsets of that queue. Memory holds only the earliest timer of each block. When that timer is due, the
+//! block's other timers are read from the queue. So ten million timers take a few megabytes, however their times are
+//! spread.
 //!
 //! Each round of delivery goes like this:
 //!
@@ -80,7 +81,8 @@ impl Schedule {
                 return Ok(());
             }
             let block = first / TIMERS_PER_BLOCK;
-            self.add(&entries.read(block, finished.waiting_bits(block, &(first..offsets.end)))?);
+            let waiting_bits = finished.waiting_bits(block, &(first..offsets.end));
+            self.add(&entries.read(block, waiting_bits)?);
             self.loaded_to = offsets.end.min((block + 1) * TIMERS_PER_BLOCK);
         }
     }
@@ -163,12 +165,12 @@ impl Schedule {
             };
             // To keep the order across blocks, take only the timers before the earliest one of any other block, and put
             // the rest back.
-            let next = self.earliest.first();
-            let taken = due.len();
+            let earliest_other = self.earliest.first();
+            let sorted_len = due.len();
             due.extend(timers.extract_if(.., |timer| {
-                timer.due_ms < now_ms && next.is_none_or(|next| *timer < *next)
+                timer.due_ms < now_ms && earliest_other.is_none_or(|other| *timer < *other)
             }));
-            due[taken..].sort_unstable();
+            due[sorted_len..].sort_unstable();
             self.add(&timers);
         }
         debug_assert!(due.is_sorted());
@@ -243,6 +245,7 @@ mod tests {
             let mut waiting = BTreeSet::new();
             let mut now = 0;
             for round in 0..300 {
+                // No timers arrive in the last 100 rounds, so that the schedule becomes empty.
                 for _ in 0..rng.usize(..20) * usize::from(round < 200) {
                     let due = now + rng.i64(0..50);
                     waiting.insert((due, queue.len() as i64));
@@ -260,8 +263,9 @@ mod tests {
                 schedule.load_new(&queue, &finished).unwrap();
                 let enough = rng.usize(1..100);
                 let due = schedule.take_due(now, enough, &queue, &finished).unwrap();
+                // Sometimes the delivery fails, and the timers are put back.
                 if rng.u8(..10) == 0 {
-                    due.chunks(1).for_each(|refused| schedule.add(refused));
+                    due.chunks(1).for_each(|timer| schedule.add(timer));
                     continue;
                 }
                 for timer in &due {

@@ -1,4 +1,4 @@
-//! Delivers and moves timers on a master.
+//! Delivers and moves timers on a master. A *block* is a range of `TIMERS_PER_BLOCK` offsets in the timer queue.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -58,27 +58,27 @@ impl Waiting {
         self.timers.listings_by_time.expire();
         self.timers.listings_by_key.expire();
         let mut schedule = self.timers.schedule.lock();
-        let finished = &self.log.tables().timers;
+        let finished_timers = &self.log.tables().timers;
         schedule.reset_if_corrected(self.store.reader().corrected_entries());
-        schedule.load_new(&queue, finished)?;
-        let due = schedule.take_due(now_ms, MAX_BATCH_SIZE, &queue, finished)?;
+        schedule.load_new(&queue, finished_timers)?;
+        let due = schedule.take_due(now_ms, MAX_BATCH_SIZE, &queue, finished_timers)?;
         let delivery = self.copy_timers(&queue, &due, CopyTarget::Topic);
         if delivery.is_err() {
             // Put the timers back one by one, because `add` takes only timers of the same block.
             due.chunks(1).for_each(|timer| schedule.add(timer));
         }
         // Move the timers that keep the oldest log file from being deleted. If the log consists mostly of waiting
-        // timers, that would copy much and free little. In that case, move them only if the delivery has failed,
-        // because the disk may be full, and then only deleting the oldest file helps.
+        // timers, a move would copy much and free little, so it happens only after a failed delivery. The disk may then
+        // be full, and only deleting the oldest file helps.
         let log = self.store.log();
         let log_bytes = log.max_offset().get() - log.min_offset().get();
         if delivery.is_err() || schedule.bytes() < log_bytes - log_bytes / MIN_GAIN_DIVISOR {
             let mut to_move = self.oldest_timers(&queue)?;
             // If only a slave wants to delete the file, the move frees nothing on this disk. So the rule is stricter:
             // at least half of the log after the oldest timer must be other data.
-            let is_worth_moving = |first: &&Timer| {
+            let is_worth_moving = |oldest: &&Timer| {
                 self.log.local_deletion_offset().is_some()
-                    || schedule.bytes() * 2 <= self.log.end() - first.log_offset
+                    || schedule.bytes() * 2 <= self.log.end() - oldest.log_offset
             };
             if let Some(block) = to_move.first().filter(is_worth_moving).map(Timer::block) {
                 // If the delivery above has failed, some of these timers may be due. Deliver them instead of moving
@@ -89,7 +89,7 @@ impl Waiting {
                 overdue.sort_unstable();
                 self.copy_timers(&queue, &overdue, CopyTarget::Topic)?;
                 self.copy_timers(&queue, &to_move, CopyTarget::EndOfLog)?;
-                schedule.refresh(block, &queue, finished);
+                schedule.refresh(block, &queue, finished_timers);
                 return Ok(Some(i64::MIN));
             }
         }
@@ -148,12 +148,11 @@ impl Waiting {
                 *bytes += timer.size;
                 Some(*bytes)
             });
-            let (batch, rest) = timers.split_at(
-                cumulative_bytes
-                    .take_while(|end| *end <= MAX_BATCH_BYTES)
-                    .count()
-                    .max(1),
-            );
+            let batch_len = cumulative_bytes
+                .take_while(|bytes| *bytes <= MAX_BATCH_BYTES)
+                .count()
+                .max(1);
+            let (batch, rest) = timers.split_at(batch_len);
             self.copy_waiting(queue, batch, target)?;
             timers = rest;
         }

@@ -73,13 +73,14 @@ impl CheckpointContent {
         let is_current = has_extension && bytes.get(0..24) == bytes.get(56..80);
         // -1 is stored for an unknown offset.
         let offset = |at| word(at).filter(|offset| is_current && *offset >= 0);
+        let has_entered_offset = checksum_matches(92);
         Self {
             physic_timestamp: time(0),
             logics_timestamp: time(8),
             index_timestamp: time(16),
             flushed_offset: offset(40),
             dispatched_offset: offset(48),
-            entered_offset: offset(if checksum_matches(92) { 84 } else { 48 }),
+            entered_offset: offset(if has_entered_offset { 84 } else { 48 }),
         }
     }
 
@@ -167,6 +168,7 @@ impl CheckpointContent {
     }
 }
 
+/// An offset followed by its own CRC-32: the form of the log start and of the confirmed offset.
 fn encode_offset(offset: i64) -> Vec<u8> {
     let word = offset.to_be_bytes();
     [&word[..], &crc32fast::hash(&word).to_be_bytes()].concat()
@@ -376,8 +378,8 @@ impl Checkpoint {
 
     /// As [`Checkpoint::write`], unless nothing has changed since the last write.
     pub fn write_if_changed(&self) -> Result<(), StoreError> {
-        let same = *self.written.lock() == Some(self.encode());
-        if same { Ok(()) } else { self.write() }
+        let is_unchanged = *self.written.lock() == Some(self.encode());
+        if is_unchanged { Ok(()) } else { self.write() }
     }
 }
 
@@ -432,7 +434,7 @@ mod tests {
         );
         checkpoint.reset_after_recovery(500, 100);
         assert_eq!(checkpoint.content().entered_offset, Some(500));
-        // As it was written before there was such an offset.
+        // An earlier release writes no entered offset, so the dispatched offset serves instead.
         bytes[84..96].fill(0);
         disk.put(&root.join("checkpoint"), bytes);
         let content = Checkpoint::load(&disk, root).unwrap();
@@ -451,6 +453,7 @@ mod tests {
         assert_eq!(CheckpointFile::parse(&bytes).confirmed, 650);
         let (mut of_earlier_release, mut of_rocketmq, mut damaged) = (bytes, bytes, bytes);
         of_earlier_release[CONFIRMED_AT..].fill(0);
+        // RocketMQ changes `physicMsgTimestamp`, but not its copy in the extension.
         of_rocketmq[7] = 12;
         damaged[CONFIRMED_AT + 5] ^= 1;
         for bytes in [of_earlier_release, of_rocketmq, damaged] {
@@ -461,6 +464,7 @@ mod tests {
     #[test]
     fn our_offsets_are_ignored_after_another_broker_wrote_its_times() {
         let (disk, mut bytes) = written();
+        // The lowest byte of `physicMsgTimestamp`.
         bytes[7] = 12;
         disk.put(Path::new("/s/checkpoint"), bytes);
         let content = Checkpoint::load(&disk, Path::new("/s")).unwrap();

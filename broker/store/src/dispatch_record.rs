@@ -4,7 +4,9 @@ use minimq_protocol::hash::tags_code;
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name::{SCHEDULE_TOPIC, TIMER_TOPIC};
 use minimq_protocol::properties::{Properties, name};
-use minimq_protocol::sys_flag::message::{TRANSACTION_ROLLBACK, transaction};
+use minimq_protocol::sys_flag::message::{
+    TRANSACTION_COMMIT, TRANSACTION_NONE, TRANSACTION_ROLLBACK, transaction,
+};
 
 use crate::delay_level::DelayLevels;
 use crate::offset::{PhysicalOffset, QueueOffset};
@@ -79,6 +81,7 @@ impl<'a> DispatchRecord<'a> {
             uniq_key: text(extracted.uniq_key),
             properties: properties.as_bytes(),
             damaged: false,
+            // The header fields are the same as for a damaged record.
             ..Self::damaged(record)
         }
     }
@@ -112,8 +115,10 @@ impl<'a> DispatchRecord<'a> {
     /// Whether the record has an entry in its consume queue. Half and rolled-back messages have none.
     #[must_use]
     pub fn is_consumable(&self) -> bool {
-        // The transaction bits are 0x0 for a plain message, and 0x8 for a committed one.
-        matches!(self.sys_flag & 0xC, 0x0 | 0x8)
+        matches!(
+            transaction(self.sys_flag),
+            TRANSACTION_NONE | TRANSACTION_COMMIT
+        )
     }
 
     /// Whether `tags_code`, read from an existing queue entry, is valid for this record. Besides an exact match, two

@@ -120,8 +120,8 @@ impl EpochsContent {
                 number
             }
         };
-        // The first offset of a log without files is -1, hence the lower bound of 0.
         let start = if self.epochs.is_empty() { first } else { end };
+        // The first offset of a log without files is -1, hence the lower bound of 0.
         self.begin(number, start.max(PhysicalOffset(0)));
     }
 
@@ -401,13 +401,13 @@ pub fn common_point(
     (ours, our_end): (&[Epoch], PhysicalOffset),
     (theirs, their_end): (&[Epoch], PhysicalOffset),
 ) -> Option<PhysicalOffset> {
-    let end = |epochs: &[Epoch], index: usize, log_end: PhysicalOffset| {
+    let epoch_end = |epochs: &[Epoch], index: usize, log_end: PhysicalOffset| {
         let next = epochs.get(index + 1);
         next.map_or(log_end, |next| next.start.min(log_end))
     };
     ours.iter().enumerate().rev().find_map(|(index, epoch)| {
-        let same = theirs.iter().rposition(|other| other == epoch)?;
-        Some(end(ours, index, our_end).min(end(theirs, same, their_end)))
+        let their_index = theirs.iter().rposition(|other| other == epoch)?;
+        Some(epoch_end(ours, index, our_end).min(epoch_end(theirs, their_index, their_end)))
     })
 }
 
@@ -415,8 +415,8 @@ pub fn common_point(
 /// whole records.
 #[must_use]
 pub fn common_len(ours: &[u8], theirs: &[u8]) -> usize {
-    let same = ours.iter().zip(theirs).take_while(|(a, b)| a == b).count();
-    whole_len(ours.get(..same).unwrap_or_default())
+    let equal_len = ours.iter().zip(theirs).take_while(|(a, b)| a == b).count();
+    whole_len(ours.get(..equal_len).unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -426,7 +426,8 @@ mod tests {
     use super::*;
     use crate::io::SimulatedDisk;
 
-    const OURS: CheckpointContent = CheckpointContent {
+    /// A checkpoint that mini-MQ has written: unlike RocketMQ's, it has a flushed offset.
+    const OUR_CHECKPOINT: CheckpointContent = CheckpointContent {
         physic_timestamp: 0,
         logics_timestamp: 0,
         index_timestamp: 0,
@@ -435,9 +436,15 @@ mod tests {
         entered_offset: None,
     };
 
+    const CLEAN_STOP: bool = true;
+    const CRASH: bool = false;
+    const SYNC_FLUSH: bool = true;
+    const ASYNC_FLUSH: bool = false;
+
+    /// `clean` describes how the previous run ended, and `sync_flush` the run that begins.
     fn load(disk: &SimulatedDisk, clean: bool, sync_flush: bool) -> Epochs {
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-        Epochs::load(&disk, Path::new("/s"), clean, sync_flush, &OURS).unwrap()
+        Epochs::load(&disk, Path::new("/s"), clean, sync_flush, &OUR_CHECKPOINT).unwrap()
     }
 
     fn new_disk() -> SimulatedDisk {
@@ -458,7 +465,7 @@ mod tests {
     #[test]
     fn a_store_has_no_file_until_it_is_replicated_and_then_reads_back_what_it_wrote() {
         let disk = new_disk();
-        let file = load(&disk, true, false);
+        let file = load(&disk, CLEAN_STOP, ASYNC_FLUSH);
         assert_eq!(file.content(), None);
         assert_eq!(disk.paths(), [] as [PathBuf; 0]);
         file.update(|content| {
@@ -475,7 +482,10 @@ mod tests {
         .unwrap();
         let content = file.content().unwrap();
         assert!(content.store_id != 0 && content.epochs[0].mark != content.epochs[1].mark);
-        assert_eq!(load(&disk, true, false).content(), Some(content));
+        assert_eq!(
+            load(&disk, CLEAN_STOP, ASYNC_FLUSH).content(),
+            Some(content)
+        );
     }
 
     #[test]
@@ -483,35 +493,52 @@ mod tests {
         let intact = |disk: &SimulatedDisk, clean, sync_flush| {
             load(disk, clean, sync_flush).content().unwrap().intact
         };
+        let cut_power = |disk: &SimulatedDisk| disk.cut(|| true);
         let disk = new_disk();
-        load(&disk, true, false).update(|_| {}).unwrap();
+        load(&disk, CLEAN_STOP, ASYNC_FLUSH).update(|_| {}).unwrap();
         assert!(
-            intact(&disk, false, false),
+            intact(&disk, CRASH, ASYNC_FLUSH),
             "a killed process loses nothing"
         );
-        let disk = disk.cut(|| true);
-        assert!(intact(&disk, true, false), "neither does a clean stop");
-        let disk = disk.cut(|| true);
-        assert!(!intact(&disk, false, true));
-        assert!(!intact(&disk, true, true), "the messages are still missing");
-        load(&disk, true, true)
+        let disk = cut_power(&disk);
+        assert!(
+            intact(&disk, CLEAN_STOP, ASYNC_FLUSH),
+            "neither does a clean stop"
+        );
+        let disk = cut_power(&disk);
+        assert!(!intact(&disk, CRASH, SYNC_FLUSH));
+        assert!(
+            !intact(&disk, CLEAN_STOP, SYNC_FLUSH),
+            "the messages are still missing"
+        );
+        load(&disk, CLEAN_STOP, SYNC_FLUSH)
             .update(|content| content.intact = true)
             .unwrap();
-        let disk = disk.cut(|| true);
-        assert!(intact(&disk, false, false), "all was on disk");
-        let disk = disk.cut(|| true);
-        assert!(!intact(&disk, false, false));
+        let disk = cut_power(&disk);
+        assert!(
+            intact(&disk, CRASH, ASYNC_FLUSH),
+            "the previous run used SYNC_FLUSH"
+        );
+        let disk = cut_power(&disk);
+        assert!(!intact(&disk, CRASH, ASYNC_FLUSH));
     }
 
     #[test]
     fn epochs_are_dropped_after_another_broker_has_used_the_store() {
         let disk = new_disk();
-        load(&disk, true, false)
+        load(&disk, CLEAN_STOP, ASYNC_FLUSH)
             .update(|content| content.begin(1, PhysicalOffset(0)))
             .unwrap();
         let disk: Arc<dyn Disk> = Arc::new(disk);
-        let unknown = CheckpointContent::default();
-        let file = Epochs::load(&disk, Path::new("/s"), true, false, &unknown).unwrap();
+        let rocketmq_checkpoint = CheckpointContent::default();
+        let file = Epochs::load(
+            &disk,
+            Path::new("/s"),
+            CLEAN_STOP,
+            ASYNC_FLUSH,
+            &rocketmq_checkpoint,
+        )
+        .unwrap();
         let content = file.content().unwrap();
         assert_eq!((content.epochs.len(), content.intact), (0, false));
         assert_eq!(content.newest_seen, 1);
@@ -520,13 +547,20 @@ mod tests {
     #[test]
     fn a_damaged_file_is_an_error_that_says_what_to_do() {
         let disk = new_disk();
-        load(&disk, true, false).update(|_| {}).unwrap();
+        load(&disk, CLEAN_STOP, ASYNC_FLUSH).update(|_| {}).unwrap();
         let path = Path::new("/s/epochs");
         let mut bytes = disk.content(path).unwrap();
         bytes[8] ^= 1;
         disk.put(path, bytes);
         let disk: Arc<dyn Disk> = Arc::new(disk);
-        let error = Epochs::load(&disk, Path::new("/s"), true, false, &OURS).unwrap_err();
+        let error = Epochs::load(
+            &disk,
+            Path::new("/s"),
+            CLEAN_STOP,
+            ASYNC_FLUSH,
+            &OUR_CHECKPOINT,
+        )
+        .unwrap_err();
         assert!(error.to_string().contains("move it away"), "{error}");
     }
 
@@ -573,6 +607,7 @@ mod tests {
             assert_eq!(point, common_point((&theirs, their_end), (&ours, our_end)));
             point.map(PhysicalOffset::get)
         };
+        // Each epoch is (number, start, mark).
         let first = (1, 0, 7);
         assert_eq!(point(&[first], 500, &[first], 900), Some(500));
         assert_eq!(point(&[first, (2, 400, 8)], 500, &[first], 900), Some(400));
@@ -592,7 +627,7 @@ mod tests {
         fn logs_are_equal_up_to_their_common_point(
             steps in proptest::collection::vec((0..3_usize, 0..3_usize, 0..30_usize, 0..30_usize), 1..20),
         ) {
-            // The byte of a log is the mark of its epoch.
+            // A log is its epochs and its bytes. Each byte is modelled as the mark of the epoch that wrote it.
             type Log = (Vec<Epoch>, Vec<u64>);
             let mut logs: [Log; 3] = Default::default();
             for (number, (master, slave, written, copied)) in (1..).zip(steps) {
@@ -603,17 +638,17 @@ mod tests {
                 bytes.resize(bytes.len() + written, mark);
                 if master != slave {
                     let (epochs, bytes) = logs[master].clone();
-                    let ours = &mut logs[slave];
+                    let (slave_epochs, slave_bytes) = &mut logs[slave];
                     let end = |bytes: &[u64]| PhysicalOffset(bytes.len() as i64);
-                    let point = common_point((&ours.0, end(&ours.1)), (&epochs, end(&bytes)));
+                    let point = common_point((&slave_epochs[..], end(&slave_bytes[..])), (&epochs, end(&bytes)));
                     let point = point.map_or(0, |point| point.get() as usize);
-                    prop_assert_eq!(&ours.1[..point], &bytes[..point]);
-                    let same = ours.1.iter().zip(&bytes).take_while(|(a, b)| a == b).count();
-                    prop_assert_eq!(point, same, "the common point is the last equal byte");
-                    ours.1.truncate(point);
+                    prop_assert_eq!(&slave_bytes[..point], &bytes[..point]);
+                    let equal_len = slave_bytes.iter().zip(&bytes).take_while(|(a, b)| a == b).count();
+                    prop_assert_eq!(point, equal_len, "the common point is the last equal byte");
+                    slave_bytes.truncate(point);
                     let to = (point + copied).min(bytes.len());
-                    ours.1.extend_from_slice(&bytes[point..to]);
-                    ours.0 = epochs;
+                    slave_bytes.extend_from_slice(&bytes[point..to]);
+                    *slave_epochs = epochs;
                 }
             }
         }

@@ -133,7 +133,7 @@ impl Settings {
 }
 
 /// Whether the next sync should wait for the senders that were just `answered` to send again. A single sender gains
-/// nothing from that. If half as many are `waiting` already, the senders probably do not send in lockstep.
+/// nothing from that. If `waiting` is already half of `answered`, the senders probably do not send in lockstep.
 fn is_worth_gathering(answered: usize, waiting: usize) -> bool {
     answered > 1 && waiting < answered / 2
 }
@@ -238,7 +238,7 @@ impl Flusher {
             .map_or(FlushOutcome::TimedOut, FlushOutcome::Failed);
         waiting
             .into_iter()
-            .for_each(|waiting| waiting.waiter.done(outcome.clone()));
+            .for_each(|request| request.waiter.done(outcome.clone()));
     }
 
     /// Calls `waiter` when everything below `end` is on disk, the flush has failed, or the time limit is over. If the
@@ -259,14 +259,14 @@ impl Flusher {
         let index = queue
             .waiting
             .iter()
-            .rposition(|waiting| waiting.deadline <= deadline)
+            .rposition(|request| request.deadline <= deadline)
             .map_or(0, |last| last + 1);
-        let waiting = FlushRequest {
+        let request = FlushRequest {
             end: end.get(),
             deadline,
             waiter,
         };
-        queue.waiting.insert(index, waiting);
+        queue.waiting.insert(index, request);
         let count = queue.waiting.len();
         self.waiter_count.store(count, Ordering::Release);
         let overtakes_earliest_deadline = index == 0 && count > 1;
@@ -364,14 +364,14 @@ impl Flusher {
 
     /// Answers the senders whose messages are on disk, or all of them after a failure. Returns how many.
     fn answer_waiters(&self, failure: Option<&Arc<Refusal>>, scratch: &mut FlushScratch) -> usize {
-        let end = self.log.flushed_offset().get();
+        let flushed_end = self.log.flushed_offset().get();
         {
             let mut queue = self.queue.lock();
-            for waiting in queue.waiting.drain(..) {
-                if failure.is_some() || waiting.end <= end {
-                    scratch.done.push(waiting);
+            for request in queue.waiting.drain(..) {
+                if failure.is_some() || request.end <= flushed_end {
+                    scratch.done.push(request);
                 } else {
-                    scratch.remaining.push_back(waiting);
+                    scratch.remaining.push_back(request);
                 }
             }
             std::mem::swap(&mut queue.waiting, &mut scratch.remaining);
@@ -380,9 +380,11 @@ impl Flusher {
         }
         let answered = scratch.done.len();
         add(&self.log.counters.flush_waiters, answered as u64);
-        for waiting in scratch.done.drain(..) {
-            waiting.waiter.done(match failure {
-                Some(failure) if waiting.end > end => FlushOutcome::Failed(Arc::clone(failure)),
+        for request in scratch.done.drain(..) {
+            request.waiter.done(match failure {
+                Some(failure) if request.end > flushed_end => {
+                    FlushOutcome::Failed(Arc::clone(failure))
+                }
                 _ => FlushOutcome::Flushed,
             });
         }
@@ -398,8 +400,8 @@ impl Flusher {
             answered = 0;
             let settings_version = self.settings_version.load(Ordering::Acquire);
             let period = self.settings().check_period(sync_time);
-            let left = period.saturating_sub(last_check.elapsed());
-            self.log.flush_requested().wait(left, || {
+            let until_next_check = period.saturating_sub(last_check.elapsed());
+            self.log.flush_requested().wait(until_next_check, || {
                 self.should_flush_now()
                     || self.settings_version.load(Ordering::Acquire) != settings_version
             });
@@ -420,7 +422,8 @@ impl Flusher {
         let is_stopped = || self.stop.load(Ordering::Acquire);
         while !self.stopped.wait(CHECKPOINT_INTERVAL, is_stopped) {
             // The write is monitored, so that a hung disk is noticed even if no more messages arrive.
-            let sync = self.log.syncs.start(time_since_boot(), 0);
+            let log_bytes = 0;
+            let sync = self.log.syncs.start(time_since_boot(), log_bytes);
             if let Err(error) = self.checkpoint.write_if_changed() {
                 tracing::warn!(%error, "the checkpoint could not be written");
             }
@@ -468,7 +471,7 @@ impl Flusher {
             let now = Instant::now();
             let overdue = queue
                 .waiting
-                .partition_point(|waiting| waiting.deadline <= now);
+                .partition_point(|request| request.deadline <= now);
             if overdue > 0 {
                 let late: Vec<_> = queue.waiting.drain(..overdue).collect();
                 self.waiter_count
@@ -476,17 +479,17 @@ impl Flusher {
                 drop(queue);
                 add(&self.log.counters.flush_timeouts, late.len() as u64);
                 late.into_iter()
-                    .for_each(|waiting| waiting.waiter.done(FlushOutcome::TimedOut));
+                    .for_each(|request| request.waiter.done(FlushOutcome::TimedOut));
                 queue = self.queue.lock();
                 continue;
             }
-            match queue.waiting.front().map(|waiting| waiting.deadline) {
+            match queue.waiting.front().map(|request| request.deadline) {
                 Some(deadline) => {
                     self.deadline_wakeup.wait_until(&mut queue, deadline);
                 }
                 // No sender waits, so sleep for `syncFlushTimeout`. A sender that arrives meanwhile need not wake this
-                // thread, because its deadline lies after that sleep. If none has arrived by then, sleep until one
-                // does.
+                // thread, because the sender's deadline lies after that sleep. If no sender has arrived by then, sleep
+                // until one does.
                 None => {
                     let timed_out = self
                         .deadline_wakeup
@@ -508,6 +511,7 @@ mod tests {
     use super::*;
 
     const MS: Duration = Duration::from_millis(1);
+    const HOUR: Duration = Duration::from_secs(3600);
 
     fn settings(change: impl FnOnce(&mut StoreConfig)) -> Settings {
         let mut config = StoreConfig::new("/s");
@@ -525,13 +529,13 @@ mod tests {
     fn by_default_a_single_byte_is_on_disk_500_ms_later() {
         let settings = settings(|_| {});
         assert!(settings.is_due(1, Duration::ZERO));
-        assert!(!settings.is_due(0, 3600 * 1000 * MS));
+        assert!(!settings.is_due(0, HOUR));
         for sync_time in [0, 5, 40, 100, 200].map(|ms| ms * MS) {
             // Bytes that are appended when one flush starts are on disk when the next one ends.
             let latest = settings.check_period(sync_time) + sync_time;
             assert!(latest <= 500 * MS, "{sync_time:?} {latest:?}");
         }
-        assert_eq!(settings.check_period(3600 * 1000 * MS), 250 * MS);
+        assert_eq!(settings.check_period(HOUR), 250 * MS);
     }
 
     #[test]

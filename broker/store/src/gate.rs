@@ -50,7 +50,7 @@ pub enum Shut {
 
 impl Reasons {
     fn highest_priority_with_kind(&self) -> Option<(Shut, &Arc<Refusal>)> {
-        let all = [
+        let by_priority = [
             (Shut::Failure, &self.fatal_failure),
             (Shut::Slave, &self.slave),
             (Shut::FewCopies, &self.too_few_replicas),
@@ -58,7 +58,8 @@ impl Reasons {
             (Shut::DiskFull, &self.disk_full),
             (Shut::Failure, &self.dispatch_failure),
         ];
-        all.into_iter()
+        by_priority
+            .into_iter()
             .find_map(|(kind, refusal)| Some((kind, refusal.as_ref()?)))
     }
 
@@ -78,12 +79,12 @@ impl Gate {
             until_restart: true,
         };
         let mut reasons = self.reasons.write();
-        let kept = Arc::clone(reasons.fatal_failure.get_or_insert_with(|| {
+        let first_refusal = Arc::clone(reasons.fatal_failure.get_or_insert_with(|| {
             tracing::error!(%refusal, "the store refuses messages until it is restarted");
             Arc::new(refusal)
         }));
         self.refresh_is_refusing(&reasons);
-        kept
+        first_refusal
     }
 
     /// Shuts the gate while a disk is too full. `None` opens it again.

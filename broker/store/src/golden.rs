@@ -52,8 +52,8 @@ impl GoldenStore {
 
     /// Settings with the file sizes of the recorded store.
     pub(crate) fn config(&self) -> StoreConfig {
-        let used = &self.manifest["configUsed"];
-        let number = |key: &str| used[key].as_u64();
+        let recorded_config = &self.manifest["configUsed"];
+        let number = |key: &str| recorded_config[key].as_u64();
         let mut config = StoreConfig::new(self.root());
         // The test must not depend on how full this machine's disk is.
         config.disk_space_clean_forcibly_ratio = 100;
@@ -96,6 +96,7 @@ impl GoldenStore {
         records
     }
 
+    /// The store time of each record, by log offset.
     pub(crate) fn store_times(&self) -> std::collections::HashMap<i64, i64> {
         rows(&self.manifest["commitLog"])
             .filter_map(|r| Some((r["physicalOffset"].as_i64()?, r["storeTimestamp"].as_i64()?)))

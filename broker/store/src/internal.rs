@@ -193,7 +193,7 @@ pub fn set_timer_may_use_reserve(store: &Store, allowed: bool) {
         .set_timer_may_use_reserve(allowed);
 }
 
-/// The log offsets of the newest `max` records of a topic that may have a key, the newest first. Reads the index only.
+/// The log offsets of the topic's newest `max` records that may have `key`, the newest first. Reads the index only.
 pub fn offsets_with_key(
     store: &Store,
     topic: &str,
@@ -212,8 +212,7 @@ pub fn store_time_at(store: &Store, at: i64) -> Option<i64> {
     store.reader().time_at(at).ok()?
 }
 
-/// By how many bytes the log can grow before the disk is so full that messages are refused, or are deleted before they
-/// expire.
+/// How many more bytes the log can take before the disk is so full that messages are refused or deleted early.
 #[must_use]
 pub fn room_below_disk_limit(store: &Store) -> Option<u64> {
     store.cleaner().room_below_watermark()
@@ -242,8 +241,9 @@ pub fn is_topic_deleted(store: &Store, topic: &str, at: PhysicalOffset) -> bool 
 /// there. Never waits for the disk.
 #[must_use]
 pub fn topic_deleted_at(store: &Store, topic: &str) -> Option<i64> {
-    let below = store.queues().deleted_below(topic)?;
-    (below > 0 && is_topic_deleted(store, topic, PhysicalOffset(below - 1))).then_some(below)
+    let deleted_at = store.queues().deleted_below(topic)?;
+    (deleted_at > 0 && is_topic_deleted(store, topic, PhysicalOffset(deleted_at - 1)))
+        .then_some(deleted_at)
 }
 
 /// Whether the log may have lost its last records before this start. It may if the store comes from a backup, lost

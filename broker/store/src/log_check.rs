@@ -52,10 +52,11 @@ pub(crate) fn check_records(
         // A message body can imitate a record, so the search for the next record recognizes real ones by their entries
         // in the consume queues.
         let is_in_queues = |range| Ok(!queues.record_starts(&range)?.is_empty());
+        let accept_any = |_: &RecordRef<'_>| true;
         let to = match size {
             Some(size) => offset + size as i64,
             None => RecordSearch::new(&files)
-                .end_of_damage(offset, log_end, |_| true, is_in_queues)?
+                .end_of_damage(offset, log_end, accept_any, is_in_queues)?
                 .unwrap_or(log_end),
         };
         tracing::error!(from = offset, to, reason, "damaged part of the commit log");
@@ -64,8 +65,8 @@ pub(crate) fn check_records(
             ..DamagedRange::without_record(offset..to, reason)
         };
         damage.add(found, DamageState::Waiting);
-        // The list may have shortened the new range, if it overlaps a known one. Seek back to its start, so that the
-        // top of the loop skips exactly the listed ranges.
+        // If the new range overlaps a known one, `add` may have shortened it. Seek back to the new range's start, so
+        // that the top of the loop skips exactly the listed ranges.
         scanner.seek(offset);
     }
     Ok(scanner.position())

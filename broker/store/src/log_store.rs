@@ -144,12 +144,12 @@ impl LogStore {
         messages: &[AppendMessage<'_>],
         outcomes: &mut Vec<AppendOutcome>,
     ) {
-        let before = outcomes.len();
+        let earlier_outcomes = outcomes.len();
         let mut deadline = None;
         loop {
-            let done = outcomes.len() - before;
-            let rest = messages.get(done..).unwrap_or_default();
-            let Appended::Waiting(ticket) = self.append_as(author, rest, outcomes) else {
+            let done = outcomes.len() - earlier_outcomes;
+            let remaining = messages.get(done..).unwrap_or_default();
+            let Appended::Waiting(ticket) = self.append_as(author, remaining, outcomes) else {
                 return;
             };
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + self.next_file_timeout);
@@ -160,7 +160,7 @@ impl LogStore {
                     reason,
                     until_restart: false,
                 });
-                let done = outcomes.len() - before;
+                let done = outcomes.len() - earlier_outcomes;
                 outcomes.extend(
                     (done..messages.len())
                         .map(|_| Err(AppendError::NoNextFile(Arc::clone(&refusal)))),
@@ -214,7 +214,7 @@ impl LogStore {
         self.appender.append_replica(at, bytes)
     }
 
-    /// Calls `waiter` once when everything below `end` is on disk, the flush has failed, or `syncFlushTimeout` is over.
+    /// Calls `waiter` once: when the log below `end` is on disk, the flush has failed, or `syncFlushTimeout` is over.
     pub fn wait_flushed(&self, end: PhysicalOffset, waiter: Box<dyn FlushWaiter>) {
         self.flusher.wait_flushed(end, waiter);
     }
@@ -411,7 +411,7 @@ impl LogStore {
         )
     }
 
-    /// The next message of a queue gets at least this offset.
+    /// Makes the next message of a queue get at least this offset.
     pub fn raise_next_queue_offset(&self, topic: &str, queue_id: i32, offset: QueueOffset) {
         self.with_queue_offsets(|queues| queues.raise(topic, queue_id, offset.get()));
     }

@@ -56,7 +56,8 @@ fn extend_error(error: impl std::fmt::Display) -> StoreError {
 pub fn begin_log_above(store: &Store, offset: i64, now_ms: i64) -> Result<(), StoreError> {
     let start = store.log().next_file_start(PhysicalOffset(offset));
     let message = padding_message(&[]);
-    let mut fields = message.fields(0);
+    let empty_body_crc = 0;
+    let mut fields = message.fields(empty_body_crc);
     fields.physical_offset = start.get();
     fields.store_timestamp = now_ms;
     let mut record = [0; MAX_EMPTY_RECORD_LEN];
@@ -86,8 +87,8 @@ pub fn begin_log_above(store: &Store, offset: i64, now_ms: i64) -> Result<(), St
 pub fn pad_log(store: &Store, end: i64) -> Result<(), StoreError> {
     let zeros = vec![0; MAX_BODY.min(store.log().file_size() / 4) as usize];
     let mut outcomes = Vec::new();
-    while let Ok(rest @ 1..) = usize::try_from(end - store.log().max_offset().get()) {
-        let message = padding_message(&zeros[..rest.min(zeros.len())]);
+    while let Ok(missing_bytes @ 1..) = usize::try_from(end - store.log().max_offset().get()) {
+        let message = padding_message(&zeros[..missing_bytes.min(zeros.len())]);
         // `Author::Timer` exempts the append from the limits on message size and disk usage.
         store
             .log_store()

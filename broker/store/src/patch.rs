@@ -95,7 +95,8 @@ fn read_log(store: &Store, log_range: &Range<i64>) -> Option<Bytes> {
     let log = store.log();
     let from = PhysicalOffset(log_range.start);
     let len = log_range.end.min(log.next_file_start(from).get()) - log_range.start;
-    match log.read(from, len as usize, true) {
+    let may_wait = true;
+    match log.read(from, len as usize, may_wait) {
         Ok(LogRead::Found(bytes)) => Some(bytes),
         _ => None,
     }
@@ -196,7 +197,11 @@ pub fn apply_patches(
     let damage = DamageList::load(shared_disk, root)?;
     mark_running(disk, config)?;
     let index = Index::new(config, Arc::clone(shared_disk));
-    index.load(false, Checkpoint::load(disk, root)?.index_timestamp)?;
+    let was_clean_shutdown = false;
+    index.load(
+        was_clean_shutdown,
+        Checkpoint::load(disk, root)?.index_timestamp,
+    )?;
     for patch in patches {
         let log_range = patch.log_range();
         // Index and queues may have been built without the patched records, so the next start has to dispatch them.
@@ -204,8 +209,8 @@ pub fn apply_patches(
         Checkpoint::load(disk, root)?.mark_never_dispatched(disk, root, log_range.start)?;
         // Create the log files that the patch needs. A file may be lost, or recovery may have deleted it when it
         // truncated the log.
-        for base in (log_range.start - log_range.start % size..log_range.end).step_by(size as usize)
-        {
+        let first_file_base = log_range.start - log_range.start % size;
+        for base in (first_file_base..log_range.end).step_by(size as usize) {
             if files.iter().all(|file| file.base != base)
                 && let Some(path) = log_folders.path_for_new_file(disk, base, size)
             {

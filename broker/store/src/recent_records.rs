@@ -119,7 +119,7 @@ impl RecentRecord {
         digest: PropertiesDigest,
         size: usize,
     ) -> Option<Self> {
-        let properties = joined_len(fields.properties, fields.appended_properties);
+        let properties_len = joined_len(fields.properties, fields.appended_properties);
         Some(Self {
             physical_offset: fields.physical_offset,
             store_timestamp: fields.store_timestamp,
@@ -130,7 +130,7 @@ impl RecentRecord {
             queue_id: fields.queue_id,
             sys_flag: fields.written_sys_flag(),
             topic_len: u16::try_from(fields.topic.len()).ok()?,
-            properties_len: u16::try_from(properties).ok()?,
+            properties_len: u16::try_from(properties_len).ok()?,
             checksum_len: u16::try_from(size.saturating_sub(fields.encoded_len())).ok()?,
         })
     }
@@ -225,14 +225,14 @@ impl RecentRecords {
         records.extend(written.drain(..));
     }
 
-    /// Copies a batch of records from the offset `at` on into `into`. Returns the offset of the oldest cached record.
+    /// Copies a batch of the records at or after `at` to `into`. Returns the offset of the oldest cached record.
     fn copy_batch(&self, at: i64, into: &mut Vec<RecentRecord>) -> i64 {
         let records = self.records.lock();
         let is_before = |record: &RecentRecord| record.physical_offset < at;
         // Search linearly from the end first, where readers usually are. A binary search would miss the processor's
         // cache at most of its steps.
         let from = match records.iter().rev().take(COPY_BATCH).position(is_before) {
-            Some(newer) => records.len() - newer,
+            Some(newer_count) => records.len() - newer_count,
             None => records.partition_point(is_before),
         };
         into.extend(records.range(from..records.len().min(from + COPY_BATCH)));
@@ -303,7 +303,7 @@ mod tests {
     use super::*;
     use crate::delay_level::DelayLevels;
 
-    fn message<'a>(topic: &'a str, own: &'a str, appended: &'a str) -> RecordFields<'a> {
+    fn message<'a>(topic: &'a str, properties: &'a str, appended: &'a str) -> RecordFields<'a> {
         RecordFields {
             topic,
             queue_id: 3,
@@ -315,7 +315,7 @@ mod tests {
             reconsume_times: 0,
             prepared_transaction_offset: 77,
             body: b"body",
-            properties: own.as_bytes(),
+            properties: properties.as_bytes(),
             appended_properties: appended.as_bytes(),
             body_crc: 0,
             physical_offset: 0,
@@ -336,7 +336,7 @@ mod tests {
         (bytes.into(), recent)
     }
 
-    fn records(places: impl IntoIterator<Item = i64>) -> Vec<RecentRecord> {
+    fn records(offsets: impl IntoIterator<Item = i64>) -> Vec<RecentRecord> {
         let message = message("T", "", "");
         let digest = PropertiesDigest::of(message.topic, b"", b"").unwrap();
         let record = |physical_offset| {
@@ -346,10 +346,10 @@ mod tests {
             };
             RecentRecord::of(&fields, digest, 100).unwrap()
         };
-        places.into_iter().map(record).collect()
+        offsets.into_iter().map(record).collect()
     }
 
-    fn text() -> impl Strategy<Value = String> {
+    fn properties_text() -> impl Strategy<Value = String> {
         let name = prop_oneof!["KEYS", "TAGS", "UNIQ_KEY", "[a-zé]{0,3}"];
         let pair = (name, prop_oneof!["", "\u{1}"], "[a-c é]{0,6}")
             .prop_map(|(name, between, value)| format!("{name}{between}{value}"));
@@ -360,8 +360,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_recent_record_equals_the_parsed_record(own in text(), appended in text()) {
-            let message = message("Töpic", &own, &appended);
+        fn a_recent_record_equals_the_parsed_record(properties in properties_text(), appended in properties_text()) {
+            let message = message("Töpic", &properties, &appended);
             let (bytes, recent) = written(&message, 4096);
             let levels = DelayLevels::default();
             let record = RecordRef::parse_slice(&bytes).unwrap();
@@ -386,36 +386,43 @@ mod tests {
 
     #[test]
     fn a_cursor_passes_gaps_and_can_go_back() {
-        let all = RecentRecords::default();
+        let cache = RecentRecords::default();
         let mut cursor = RecentCursor::default();
-        let mut at = |all: &RecentRecords, place| {
-            let found = cursor.at(all, place);
-            assert!(found.is_none_or(|found| found.physical_offset == place));
+        let mut is_cached = |cache: &RecentRecords, offset| {
+            let found = cursor.at(cache, offset);
+            assert!(found.is_none_or(|found| found.physical_offset == offset));
             found.is_some()
         };
-        assert!(!at(&all, 0));
-        all.add(&mut records([0, 100, 300]));
-        assert!(at(&all, 0) && at(&all, 100) && !at(&all, 200) && at(&all, 300));
-        assert!(!at(&all, 400));
-        all.add(&mut records((4..1_000).map(|number| number * 100)));
-        assert!((4..1_000).all(|number| at(&all, number * 100)));
+        assert!(!is_cached(&cache, 0));
+        cache.add(&mut records([0, 100, 300]));
+        assert!(
+            is_cached(&cache, 0)
+                && is_cached(&cache, 100)
+                && !is_cached(&cache, 200)
+                && is_cached(&cache, 300)
+        );
+        assert!(!is_cached(&cache, 400));
+        cache.add(&mut records((4..1_000).map(|number| number * 100)));
+        assert!((4..1_000).all(|number| is_cached(&cache, number * 100)));
         cursor.seek(500);
-        assert!(cursor.at(&all, 500).is_some() && cursor.at(&all, 600).is_some());
+        assert!(cursor.at(&cache, 500).is_some() && cursor.at(&cache, 600).is_some());
     }
 
     #[test]
     fn the_oldest_records_are_dropped_and_a_slow_cursor_finds_the_newer_ones() {
-        let all = RecentRecords::default();
-        let (kept, more) = (MAX_RECORDS as i64, 1_000);
-        all.add(&mut records((0..kept).map(|number| number * 100)));
-        all.add(&mut records((kept..kept + more).map(|number| number * 100)));
-        assert_eq!(all.records.lock().len(), MAX_RECORDS);
+        let cache = RecentRecords::default();
+        let (capacity, excess) = (MAX_RECORDS as i64, 1_000);
+        cache.add(&mut records((0..capacity).map(|number| number * 100)));
+        cache.add(&mut records(
+            (capacity..capacity + excess).map(|number| number * 100),
+        ));
+        assert_eq!(cache.records.lock().len(), MAX_RECORDS);
         let mut cursor = RecentCursor::default();
-        let found: Vec<bool> = (0..kept + more)
-            .map(|number| cursor.at(&all, number * 100).is_some())
+        let found: Vec<bool> = (0..capacity + excess)
+            .map(|number| cursor.at(&cache, number * 100).is_some())
             .collect();
         let known_from = found.iter().position(|found| *found);
-        assert_eq!(known_from, Some(more as usize));
-        assert!(found.iter().skip(more as usize).all(|found| *found));
+        assert_eq!(known_from, Some(excess as usize));
+        assert!(found.iter().skip(excess as usize).all(|found| *found));
     }
 }

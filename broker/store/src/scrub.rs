@@ -87,10 +87,8 @@ impl ScrubPass {
             true => self.check_records(store, bytes),
             false => self.check_chains(store, bytes),
         };
-        add(
-            &store.log().check_counters.scrub_passes,
-            self.is_finished().into(),
-        );
+        let finished_passes = u64::from(self.is_finished());
+        add(&store.log().check_counters.scrub_passes, finished_passes);
         checked
     }
 
@@ -99,40 +97,38 @@ impl ScrubPass {
         let until = self.remaining.end.min(from.saturating_add_unsigned(bytes));
         let indexer = store.indexer().filter(|_| !self.has_rebuilt_index);
         let indexed_end = indexer.map(|indexer| indexer.position());
-        let (mut entry_check, mut keys) = (
-            EntryCheck {
-                store,
-                blocks: BTreeMap::new(),
-            },
-            Vec::new(),
-        );
+        let mut entry_check = EntryCheck {
+            store,
+            blocks: BTreeMap::new(),
+        };
+        let mut expected_keys = Vec::new();
         // An error of a queue is returned at the end, so that it does not stop the check of the log.
         let mut queue_result = Ok(());
         self.remaining.start = check_log(store, from..until, ReadFrom::Disk, &mut |record| {
             let record = DispatchRecord::of(record, &store.reader().delay_levels);
             if Some(record.physical_offset) < indexed_end {
-                Key::collect(&record, &mut keys);
+                Key::collect(&record, &mut expected_keys);
             }
             if queue_result.is_ok() {
                 queue_result = entry_check.check_and_repair(&record);
             }
             Ok(())
         })?;
-        let checked = self.remaining.start.abs_diff(from);
-        add(&store.log().check_counters.scrubbed_bytes, checked);
-        let next = (!self.remaining.is_empty()).then_some(self.remaining.start);
+        let checked_bytes = self.remaining.start.abs_diff(from);
+        add(&store.log().check_counters.scrubbed_bytes, checked_bytes);
+        let resume_at = (!self.remaining.is_empty()).then_some(self.remaining.start);
         // If the position is not saved, a restart only repeats a part of the work.
-        let _ = save_position(store, next);
+        let _ = save_position(store, resume_at);
         if let Some(indexer) = indexer {
             // The last step of the pass schedules the checks of all remaining index files.
             self.chain_checks = indexer
                 .index
-                .chain_checks(&(from..next.unwrap_or(i64::MAX)));
-            if let Some(log_offset) = indexer.index.first_missing(&keys)? {
+                .chain_checks(&(from..resume_at.unwrap_or(i64::MAX)));
+            if let Some(log_offset) = indexer.index.first_missing(&expected_keys)? {
                 self.rebuild_index(store, log_offset)?;
             }
         }
-        queue_result.map(|()| checked)
+        queue_result.map(|()| checked_bytes)
     }
 
     fn check_chains(&mut self, store: &Store, bytes: u64) -> Result<u64, StoreError> {

@@ -82,18 +82,16 @@ mod tests {
     #[test]
     fn a_thread_waits_until_the_condition_is_true_or_the_time_limit_is_over() {
         let shared = Arc::new((Signal::default(), AtomicBool::new(false)));
-        let other = Arc::clone(&shared);
+        let shared_in_thread = Arc::clone(&shared);
         let thread = std::thread::spawn(move || {
-            other.1.store(true, Ordering::Release);
-            other.0.notify();
+            let (signal, is_ready) = &*shared_in_thread;
+            is_ready.store(true, Ordering::Release);
+            signal.notify();
         });
-        assert!(
-            shared
-                .0
-                .wait(Duration::from_secs(60), || shared.1.load(Ordering::Acquire))
-        );
+        let (signal, is_ready) = &*shared;
+        assert!(signal.wait(Duration::from_secs(60), || is_ready.load(Ordering::Acquire)));
         thread.join().unwrap();
-        assert!(!shared.0.wait(Duration::from_millis(1), || false));
+        assert!(!signal.wait(Duration::from_millis(1), || false));
     }
 
     #[test]

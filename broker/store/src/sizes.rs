@@ -10,6 +10,7 @@ use crate::index::{find_index_sizes, index_len};
 use crate::io::{Disk, FolderEntry};
 use crate::small_file::read_all;
 
+/// A copy of `config` with the file sizes that the existing store has.
 pub(crate) fn with_sizes_of_files(
     config: &StoreConfig,
     disk: &dyn Disk,
@@ -97,7 +98,7 @@ fn longest(files: &[(i64, u64)]) -> u64 {
     files.iter().map(|(_, len)| *len).max().unwrap_or(0)
 }
 
-/// Files may be shorter than `size`, because a crash can leave a short file.
+/// Whether each file starts at a multiple of `size`, and is no longer than `size`. A crash can leave a shorter file.
 fn fits(size: u64, files: &[(i64, u64)]) -> bool {
     files
         .iter()

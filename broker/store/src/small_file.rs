@@ -27,11 +27,11 @@ pub(crate) fn split_checksum(text: &str) -> (&str, ChecksumStatus) {
     let (lines, last_line) = text.split_at(last_line_at);
     // A line of the file `queues` begins with a topic name, which may be `sum`. Such a line has more than two fields,
     // so it is not mistaken for the checksum.
-    let stated = last_line.trim_end().strip_prefix("sum\t");
-    let Some(stated) = stated.filter(|stated| !stated.contains('\t')) else {
+    let after_sum = last_line.trim_end().strip_prefix("sum\t");
+    let Some(checksum_hex) = after_sum.filter(|fields| !fields.contains('\t')) else {
         return (text, ChecksumStatus::Missing);
     };
-    match u32::from_str_radix(stated, 16) == Ok(crc32fast::hash(lines.as_bytes())) {
+    match u32::from_str_radix(checksum_hex, 16) == Ok(crc32fast::hash(lines.as_bytes())) {
         true => (lines, ChecksumStatus::Valid),
         false => (lines, ChecksumStatus::Mismatch),
     }
@@ -72,8 +72,9 @@ pub(crate) fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Resu
             .is_ok_and(|bytes| bytes == content)
     };
     match replace() {
-        Err(error) if !(lacks_space(&error) && is_unchanged()) => Err(error),
-        _ => disk.sync_folder(folder),
+        Ok(()) => disk.sync_folder(folder),
+        Err(error) if lacks_space(&error) && is_unchanged() => disk.sync_folder(folder),
+        Err(error) => Err(error),
     }
     .map_err(|error| StoreError::io(path, "replace", error))
 }

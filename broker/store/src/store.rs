@@ -67,7 +67,7 @@ const KEPT_TOPICS: [&str; 5] = [
 ];
 
 /// System topics that hold delayed or transactional messages for other topics. While they have messages, the deletion
-/// of a topic must be recorded even if it has no queues, because some of those messages may be for it.
+/// of a topic must be recorded even if that topic has no queues, because some of those messages may be for it.
 const STAGING_TOPICS: [&str; 4] = [
     name::TIMER_TOPIC,
     name::SCHEDULE_TOPIC,
@@ -329,7 +329,8 @@ impl Store {
     /// Whether a topic was deleted after the record at this offset was stored.
     #[must_use]
     pub fn is_deleted(&self, topic: &str, at: PhysicalOffset) -> bool {
-        self.queues.is_deleted(topic, at.get() + 1)
+        let below = at.get() + 1;
+        self.queues.is_deleted(topic, below)
     }
 
     /// Deletes a topic's messages below the log offset `below`, which is the end of the deletion's journal record.
@@ -343,8 +344,11 @@ impl Store {
         // to 0. Recompute them with dispatch paused and appends blocked.
         let recompute =
             |offsets: &mut QueueOffsets| self.recompute_next_offsets(topic, below, offsets);
-        let locked = || self.log_store.with_queue_offsets(recompute);
-        if !self.dispatcher.skip_deleted_topic(topic, below, locked)? {
+        let recompute_with_appends_blocked = || self.log_store.with_queue_offsets(recompute);
+        let may_have_messages =
+            self.dispatcher
+                .skip_deleted_topic(topic, below, recompute_with_appends_blocked)?;
+        if !may_have_messages {
             return Ok(());
         }
         // Flush the deletion's log record first. If a power cut lost that record after the queues were deleted, the
@@ -362,8 +366,8 @@ impl Store {
         offsets: &mut QueueOffsets,
     ) -> Result<bool, StoreError> {
         let queues = self.queues.of_topic(topic);
-        let is_used = |topic: &&str| !self.queues.of_topic(topic).is_empty();
-        let mut has_messages = !queues.is_empty() || STAGING_TOPICS.iter().any(is_used);
+        let has_queues = |topic: &&str| !self.queues.of_topic(topic).is_empty();
+        let mut has_messages = !queues.is_empty() || STAGING_TOPICS.iter().any(has_queues);
         // The recreated topic's next offsets come from its queues, and from the records that are not dispatched yet.
         let mut recreated_offsets = QueueOffsets::default();
         for queue in queues
@@ -396,8 +400,8 @@ impl Store {
         let _one_at_a_time = self.deletion.lock();
         self.begin_deletion(topics)?;
         // The log offset at which a topic's queue offsets restart separates its deleted messages from its new ones.
-        let forget = |topic: &&str| self.log_store.forget_topic(topic);
-        let below: Vec<_> = topics.iter().map(forget).collect();
+        let restart_offsets = |topic: &&str| self.log_store.forget_topic(topic);
+        let below: Vec<_> = topics.iter().map(restart_offsets).collect();
         // Flush before recording these log offsets. Otherwise a power cut could shorten the log, so that new messages
         // would lie below the offsets and count as deleted.
         self.log_store.flush()?;
@@ -519,8 +523,11 @@ fn finish_queue_recovery(queues: &ConsumeQueues, log_store: &LogStore) -> Result
         .ranges()
         .last()
         .map_or(0, |range| range.to.get());
-    let rebuilt = queues.finish_recovery(damage_end, log_store.log().max_offset().get())?;
-    add(&log_store.log().check_counters.rebuilt_queues, rebuilt);
+    let rebuilt_count = queues.finish_recovery(damage_end, log_store.log().max_offset().get())?;
+    add(
+        &log_store.log().check_counters.rebuilt_queues,
+        rebuilt_count,
+    );
     log_store.with_queue_offsets(|offsets| {
         queues
             .next_offsets(&mut |topic, queue_id, next| offsets.raise(topic, queue_id, next.get()));

@@ -201,6 +201,7 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
+    /// Records back-to-back syncs that take `each_ms` each.
     fn run(monitor: &SyncMonitor, during_ms: std::ops::Range<u32>, each_ms: u32) {
         for start in during_ms.step_by(each_ms as usize) {
             monitor.finish(monitor.start(start * MS, 0), each_ms * MS);
@@ -229,13 +230,15 @@ mod tests {
         let monitor = SyncMonitor::default();
         run(&monitor, 0..1_000, 1);
         run(&monitor, 1_000..6_000, 5_000);
-        assert_eq!(min_and_median_ms(&monitor, 6_000).unwrap().0, 1);
+        let (min_ms, _) = min_and_median_ms(&monitor, 6_000).unwrap();
+        assert_eq!(min_ms, 1);
     }
 
     #[test]
     fn the_third_stall_recurs_also_after_a_reset_and_until_the_disk_is_quick_again() {
         let monitor = SyncMonitor::default();
         let recurring_ms = |now_ms| monitor.times(now_ms * MS).unwrap().recurring_wait_us / 1000;
+        // The two worst stalls are left out. The third adds (3 s)² / 30 s = 300 ms.
         for (start, expected_ms) in [(0, 0), (7_000, 0), (14_000, 300)] {
             monitor.reset_times();
             run(&monitor, start..start + 4_000, 1);
@@ -249,6 +252,7 @@ mod tests {
     #[test]
     fn a_large_sync_has_more_time_before_it_stalls() {
         let monitor = SyncMonitor::default();
+        // A sync of 100 MB is due after 10 s.
         let large = monitor.start(Duration::ZERO, 100_000_000);
         assert_eq!(monitor.stall(9_000 * MS), Duration::ZERO);
         let small = monitor.start(9_000 * MS, 0);

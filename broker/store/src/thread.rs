@@ -7,12 +7,12 @@ use crate::error::StoreError;
 
 pub(crate) fn spawn<T: Send + Sync + 'static>(
     name: &str,
-    part: &Arc<T>,
+    component: &Arc<T>,
     run: fn(&T),
 ) -> Result<JoinHandle<()>, StoreError> {
-    let part = Arc::clone(part);
+    let component = Arc::clone(component);
     Builder::new()
         .name(name.into())
-        .spawn(move || run(&part))
+        .spawn(move || run(&component))
         .map_err(|error| StoreError::io(name, "start thread", error))
 }

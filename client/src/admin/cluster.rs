@@ -31,7 +31,8 @@ impl Admin {
     /// have recently lost their last broker.
     #[doc(hidden)]
     pub async fn cluster_info_with_absent_sets(&self) -> Result<ClusterInfo> {
-        Ok(self.cluster_info_with_catalogs().await?.0)
+        let (info, _) = self.cluster_info_with_catalogs().await?;
+        Ok(info)
     }
 
     /// The clusters and brokers that one name server knows.
@@ -49,15 +50,15 @@ impl Admin {
     /// Addresses of all brokers, including slaves, of one cluster or of all.
     pub async fn broker_addresses(&self, cluster: Option<&str>) -> Result<Vec<String>> {
         let info = self.cluster_info().await?;
-        let names = info
+        let clusters = info
             .cluster_addr_table
             .iter()
             .filter(|(name, _)| cluster.is_none_or(|requested| requested == *name));
-        let brokers = names
-            .flat_map(|(_, names)| names)
+        let sets = clusters
+            .flat_map(|(_, set_names)| set_names)
             .filter_map(|name| info.broker_addr_table.get(name));
-        Ok(brokers
-            .flat_map(|broker| broker.broker_addrs.values().cloned())
+        Ok(sets
+            .flat_map(|set| set.broker_addrs.values().cloned())
             .collect())
     }
 

@@ -75,7 +75,7 @@ impl Admin {
             .await
     }
 
-    /// Progress of a group at all its brokers. Fails with response code 206 if no broker reports any offsets.
+    /// Progress of a group at all its brokers. Fails with `CONSUMER_NOT_ONLINE` (206) if none reports any offsets.
     pub async fn consume_stats(&self, group: &str, topic: Option<&str>) -> Result<ConsumeStats> {
         let mut all = ConsumeStats::default();
         for (_, addr) in self.brokers_of_group(group).await? {
@@ -196,7 +196,6 @@ impl Admin {
         }
     }
 
-    /// Finds the set that stores the message.
     async fn broker_set_of(&self, message: &Delivery) -> BrokerSetLookup {
         let mut sets = self.cluster_info().await?.broker_addr_table;
         if let Some(named) = sets.remove(&message.queue().broker_name) {
@@ -247,19 +246,14 @@ impl Admin {
         // All messages before `in_flight_range` are consumed. In receive mode the range extends from the oldest
         // unacknowledged message to the next undelivered one. In pull mode it is empty, and lies at the committed
         // offset.
-        let (in_flight_range, message_offset) = match receive_mode_queues
+        let in_flight_range = match receive_mode_queues
             .iter()
             .find(|progress| progress.queue == *queue)
         {
-            Some(progress) => (
-                progress.oldest_offset..progress.cursor,
-                record.queue_offset(),
-            ),
-            None => (
-                offsets.consumer_offset..offsets.consumer_offset,
-                record.queue_offset(),
-            ),
+            Some(progress) => progress.oldest_offset..progress.cursor,
+            None => offsets.consumer_offset..offsets.consumer_offset,
         };
+        let message_offset = record.queue_offset();
         // The first message of the range is known to be unacknowledged. For a later one, the offsets do not show
         // whether it was acknowledged.
         if in_flight_range.contains(&message_offset) && in_flight_range.start < message_offset {

@@ -11,6 +11,7 @@ use minimq_protocol::Command;
 use minimq_protocol::body::{AttachedFilter, DeployedFilters, FilterAttachment, FilterVersion};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::internal::verdicts::STILL_COMPILING;
 use tokio::time::Instant;
 
@@ -21,6 +22,10 @@ use crate::error::{Error, Result};
 /// How long a change waits while filter servers are compiling its module.
 const COMPILE_TIMEOUT: Duration = Duration::from_secs(600);
 const COMPILE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+const NEWEST_VERSION: i32 = 0;
+const ALL_VERSIONS: i32 = 0;
+const NO_VERSION: i32 = 0;
 
 /// The deployed filters of one master.
 #[derive(Debug, Clone)]
@@ -68,12 +73,13 @@ impl ClusterFilters {
                 .iter()
                 .map(move |entry| (entry, broker))
         });
-        let found = versions
-            .filter(|(entry, _)| entry.name == name && [0, entry.version].contains(&version));
+        let found = versions.filter(|(entry, _)| {
+            entry.name == name && [NEWEST_VERSION, entry.version].contains(&version)
+        });
         let newest = found.max_by_key(|(entry, _)| (entry.version, entry.deployed_timestamp));
         newest.ok_or_else(|| Error::FilterNotFound {
             filter: match version {
-                0 => name.to_owned(),
+                NEWEST_VERSION => name.to_owned(),
                 _ => format!("{name}@{version}"),
             },
         })
@@ -104,7 +110,7 @@ impl ClusterFilters {
         }
     }
 
-    /// Fails if no broker has applied the change.
+    /// `outcomes` has one result for each of `self.brokers`. Fails if no broker has applied the change.
     fn summarize_change(&self, version: i32, outcomes: Vec<Result<()>>) -> Result<FilterChange> {
         let effects = SideEffects::from_results(&outcomes);
         let (mut done, mut missed) = (Vec::new(), Vec::new());
@@ -115,7 +121,8 @@ impl ClusterFilters {
             }
         }
         if done.is_empty() && !missed.is_empty() {
-            return Err(effects.wrap_error(missed.remove(0).1));
+            let (_, first_error) = missed.remove(0);
+            return Err(effects.wrap_error(first_error));
         }
         missed.extend_from_slice(&self.missed);
         Ok(FilterChange {
@@ -174,7 +181,7 @@ impl Admin {
         let sets = self.cluster_info().await?.broker_addr_table;
         let requests = sets.values().map(|set| async {
             let broker_name = set.broker_name.clone();
-            let Some(addr) = set.broker_addrs.get(&0).cloned() else {
+            let Some(addr) = set.broker_addrs.get(&MASTER_ID).cloned() else {
                 return Err(Error::NoMaster { broker_name });
             };
             let request = Command::request(request::GET_DEPLOYED_FILTERS);
@@ -266,7 +273,7 @@ impl Admin {
     ) -> Result<FilterChange> {
         let cluster_filters = self.deployed_filters().await?;
         let version = cluster_filters
-            .find(name, 0)
+            .find(name, NEWEST_VERSION)
             .map_or(1, |(newest, _)| newest.version.saturating_add(1));
         let request =
             version_request(request::DEPLOY_FILTER, name, version).with_body(module.into());
@@ -293,12 +300,13 @@ impl Admin {
             attachment.hash.clone_from(&found.hash);
         }
         let attach = Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire());
-        let lacks = |broker: &BrokerFilters| broker.version(&found.name, found.version).is_none();
+        let lacks_version =
+            |broker: &BrokerFilters| broker.version(&found.name, found.version).is_none();
         let mut deploy = version_request(request::DEPLOY_FILTER, &found.name, found.version);
-        if cluster_filters.brokers.iter().any(lacks) {
+        if cluster_filters.brokers.iter().any(lacks_version) {
             deploy = deploy.with_body(self.download_module(source, found).await?);
         }
-        let requests = |broker: &BrokerFilters| match lacks(broker) {
+        let requests = |broker: &BrokerFilters| match lacks_version(broker) {
             true => vec![deploy.clone(), attach.clone()],
             false => vec![attach.clone()],
         };
@@ -323,7 +331,7 @@ impl Admin {
             }
             outcome.map(drop)
         });
-        cluster_filters.summarize_change(0, join_all(calls).await)
+        cluster_filters.summarize_change(NO_VERSION, join_all(calls).await)
     }
 
     /// Detaches the filter, so that the group gets all messages of the topic again.
@@ -339,7 +347,7 @@ impl Admin {
         );
         // Send the request even if no attachment is listed: brokers hide other accounts' attachments, so only the
         // answer distinguishes a missing permission from a missing attachment.
-        let version = found.map_or(0, |found| found.attachment.version);
+        let version = found.map_or(NO_VERSION, |found| found.attachment.version);
         let change = self
             .send_to_all_masters(&cluster_filters, version, |_| vec![request.clone()])
             .await?;
@@ -357,7 +365,7 @@ impl Admin {
         // Fail if the filter does not exist.
         cluster_filters.find(name, version)?;
         let is_selected = |filter_name: &str, filter_version: i32| {
-            filter_name == name && [0, filter_version].contains(&version)
+            filter_name == name && [ALL_VERSIONS, filter_version].contains(&version)
         };
         for broker in &cluster_filters.brokers {
             let mut attachments = broker

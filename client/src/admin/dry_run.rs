@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::Admin;
 
-/// Further requests are reported as successful without being recorded.
+/// Requests beyond this number are reported as successful without being recorded.
 const MAX_PLANNED: usize = 100_000;
 
 /// A request that a dry run did not send.
@@ -66,8 +66,8 @@ impl Admin {
                     .to_owned(),
             });
         }
-        // Code 0 means success. Some `Admin` methods parse these header fields from their answers, so they get neutral
-        // values.
+        // This command serves as the answer, and its code 0 means success. It has neutral values for the header fields
+        // that some `Admin` methods parse.
         Some(
             Command::request(0)
                 .with_ext("wipeTopicCount", "0")

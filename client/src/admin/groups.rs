@@ -1,5 +1,5 @@
 //! Admin requests that create, read and delete consumer groups at brokers. A "full" group includes the settings added
-//! by RocketMQ 5.
+//! by RocketMQ 5. A number in parentheses is a request code.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{
@@ -27,9 +27,8 @@ impl Admin {
         let request = Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)
             .with_body(group.to_wire());
         self.call(addr, request).await?;
-        // `setting` is only for the error below. Without a RocketMQ 5 setting, or in a dry run, there is nothing to
-        // verify.
-        let setting = match &group.extras {
+        // Without a RocketMQ 5 setting, or in a dry run, there is nothing to verify.
+        let setting_to_name_in_error = match &group.extras {
             _ if self.dry_run_log.is_some() => return Ok(()),
             GroupExtras {
                 consume_message_orderly: Some(true),
@@ -48,7 +47,7 @@ impl Admin {
         let stored = self.full_group(addr, &group.group_name).await;
         match stored.map_err(|error| SideEffects::Possible.wrap_error(error))? {
             Some(stored) if stored.extras != GroupExtras::default() => Ok(()),
-            _ => Err(unsupported_setting(addr, setting)),
+            _ => Err(unsupported_setting(addr, setting_to_name_in_error)),
         }
     }
 

@@ -1,4 +1,5 @@
 //! Admin requests for the name servers' key-value store, which also holds the order configurations.
+//! The numbers in parentheses are request codes.
 
 use std::collections::BTreeMap;
 

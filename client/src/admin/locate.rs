@@ -30,6 +30,7 @@ pub fn take_message(admin: &Admin, addr: &str, location: &mut Location) -> Resul
     let record = location
         .take_record()
         .ok_or_else(|| Error::bad_answer(addr, "a record is malformed"))?;
+    // The message's queue and that queue's minimum and maximum offsets are unknown here.
     Delivery::new(&admin.core.settings, record, None, 0, 0)
         .map_err(|error| Error::bad_answer(addr, error))
 }

@@ -28,6 +28,8 @@ use crate::time_limits::FOREVER;
 /// How many messages with the same unique id are requested from one broker.
 const UNIQUE_KEY_LIMIT: i32 = 32;
 const MIN_DELAY_LEVEL: i32 = 1;
+/// Stands for a queue's minimum or maximum offset, which only the answer to a pull has.
+const UNKNOWN_OFFSET: i64 = 0;
 
 /// The conditions for a search.
 #[derive(Debug, Clone, Copy)]
@@ -113,8 +115,14 @@ impl Admin {
         let answer = self.call(addr, request).await?;
         let view =
             MessageView::parse(answer.body).map_err(|error| Error::bad_answer(addr, error))?;
-        Delivery::new(&self.core.settings, view, None, 0, 0)
-            .map_err(|error| Error::bad_answer(addr, error))
+        Delivery::new(
+            &self.core.settings,
+            view,
+            None,
+            UNKNOWN_OFFSET,
+            UNKNOWN_OFFSET,
+        )
+        .map_err(|error| Error::bad_answer(addr, error))
     }
 
     /// The message with this id, which is tried first as an offset id and then as a unique id.
@@ -133,7 +141,8 @@ impl Admin {
 
     /// Messages with a key (12) from all brokers of the topic, sorted by store time.
     pub async fn messages_by_key(&self, lookup: MessageLookup<'_>) -> Result<Vec<Delivery>> {
-        self.query(lookup, false).await
+        let is_unique_id = false;
+        self.query(lookup, is_unique_id).await
     }
 
     /// The message with this unique id (12). Of several copies, it returns the one that was stored first.
@@ -151,7 +160,8 @@ impl Admin {
             begin_ms: 0,
             end_ms: i64::MAX,
         };
-        self.query(lookup, true).await
+        let is_unique_id = true;
+        self.query(lookup, is_unique_id).await
     }
 
     /// Queries one broker for the messages with a key (12). With `is_unique_id`, the key is a unique id.
@@ -173,7 +183,7 @@ impl Admin {
         let request = Command::request_with(request::QUERY_MESSAGE, &header);
         let mut found = match self.call_long(addr, request).await {
             Err(error) if error.code() == Some(response::QUERY_NOT_FOUND) => Vec::new(),
-            answer => self.decode_deliveries(answer?, None, 0, 0)?,
+            answer => self.decode_deliveries(answer?, None, UNKNOWN_OFFSET, UNKNOWN_OFFSET)?,
         };
         // Remove hash collisions: the broker's index compares only the hashes of keys.
         if is_unique_id {
@@ -218,7 +228,7 @@ impl Admin {
         max_offset: i64,
     ) -> Result<Vec<Delivery>> {
         let queue = queue.map(|queue| std::sync::Arc::new(queue.clone()));
-        let read = split_records(answer.body).filter_map(|record| match record {
+        let deliveries = split_records(answer.body).filter_map(|record| match record {
             Ok(view) => match Delivery::new(
                 &self.core.settings,
                 view,
@@ -229,14 +239,14 @@ impl Admin {
                 Err(error) if error.is_missing_feature() => {
                     Some(Err(Error::invalid("compression", error.to_string())))
                 }
-                read => read.ok().map(Ok),
+                decoded => decoded.ok().map(Ok),
             },
             Err(error) => {
                 tracing::warn!(%error, "a record that cannot be read is left out");
                 None
             }
         });
-        read.collect()
+        deliveries.collect()
     }
 
     /// Pulls from a queue (11) without waiting, as the consumer group of the admin tools. `tags` is a tag expression.
@@ -267,13 +277,21 @@ impl Admin {
             Expression::Sql(text) => ("SQL92", text),
         };
         let hold_ms = i64::try_from(pull.hold.min(FOREVER).as_millis()).unwrap_or(i64::MAX);
+        let (commit_offset, class_filter, lite_pull) = (false, false, false);
+        let (suspend, has_subscription) = (hold_ms > 0, true);
         let request_header = PullMessageRequest {
             consumer_group: pull.group,
             topic: &queue.topic,
             queue_id: queue.queue_id,
             queue_offset: pull.offset,
             max_msg_nums: pull.max,
-            sys_flag: sys_flag::pull::build(false, hold_ms > 0, true, false, false),
+            sys_flag: sys_flag::pull::build(
+                commit_offset,
+                suspend,
+                has_subscription,
+                class_filter,
+                lite_pull,
+            ),
             commit_offset: 0,
             suspend_timeout_millis: hold_ms,
             subscription: Some(text),
@@ -390,8 +408,8 @@ impl Admin {
             .await
     }
 
-    /// Makes the broker ask the producer about a half message again, after it has given up because of too many checks
-    /// (323). `id` identifies the message's copy in `TRANS_CHECK_MAX_TIME_TOPIC`.
+    /// Makes the broker ask the producer about a half message again, after the broker has given up because of too many
+    /// checks (323). `id` identifies the message's copy in `TRANS_CHECK_MAX_TIME_TOPIC`.
     pub async fn resume_half_check(&self, id: &str) -> Result<()> {
         let message = self.message(name::TRANS_CHECK_MAX_TIME_TOPIC, id).await?;
         let addr = self.broker_of_id(message.record().message_id()).await;

@@ -41,6 +41,7 @@ use std::time::Duration;
 
 use minimq_protocol::Command;
 use minimq_protocol::body::BrokerData;
+use minimq_protocol::internal::MASTER_ID;
 
 pub use access::AccessVersion;
 pub use consumption::{MessageTrack, TrackState};
@@ -189,6 +190,7 @@ impl Admin {
     async fn call_all_name_servers(&self, request: Command) -> Result<()> {
         let mut result = Err(Error::NoNameServer);
         let mut failed = false;
+        // Tracks whether any name server may have applied the request.
         let mut effects = SideEffects::None;
         for addr in self.name_servers() {
             let answer = self.call(&addr, request.clone()).await;
@@ -260,7 +262,7 @@ pub(crate) fn masters<'a>(
     let master = |broker: &BrokerData| {
         Some((
             broker.broker_name.clone(),
-            broker.broker_addrs.get(&0)?.clone(),
+            broker.broker_addrs.get(&MASTER_ID)?.clone(),
         ))
     };
     all.filter_map(master).collect()

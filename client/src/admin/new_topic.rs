@@ -28,7 +28,7 @@ impl Admin {
         let (info, clusters_with_catalog) = self.cluster_info_with_catalogs().await?;
         let sets = sets_of_only_cluster(&info)?;
         let masters = masters(info.broker_addr_table.values());
-        // Fail if a set has no master, because that set may already have the topic, and otherwise would never get it.
+        // Fail if a set has no master. That set may already have the topic, and if it does not, it would never get it.
         // With a catalog, however, another master can make the change for all sets.
         if let Some(unavailable) = sets
             .iter()
@@ -93,13 +93,15 @@ impl Admin {
         }
         let mut sets = self.catalog_standing(addr).await?.sets;
         sets.retain(|_, set| set.state == SetState::Active);
-        let running = Vec::from_iter(masters.iter().filter(|(name, _)| sets.contains_key(name)));
-        let (_, addr) = running
+        let active_masters =
+            Vec::from_iter(masters.iter().filter(|(name, _)| sets.contains_key(name)));
+        let (_, addr) = active_masters
             .first()
             .ok_or_else(|| Error::broker_not_found("of an active set"))?;
         let names = Vec::from_iter(sets.keys().map(String::as_str));
-        self.place_topic(addr, topic, None, &names).await?;
-        Ok(running.len())
+        let attributes = None;
+        self.place_topic(addr, topic, attributes, &names).await?;
+        Ok(active_masters.len())
     }
 
     async fn count_sets_in_route(&self, topic: &str) -> Result<usize> {

@@ -20,6 +20,9 @@ use crate::effects::SideEffects;
 use crate::error::Result;
 use crate::queue_offsets::{OffsetSource, commit_offset_request};
 
+/// The `timestamp` of a reset to the end of the queues.
+const END_OF_QUEUES: i64 = -1;
+
 /// The new offset of a queue, for a group without connected members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueueReset {
@@ -52,12 +55,13 @@ impl Admin {
 
     /// Offset of the first message of a queue that was stored at or after `timestamp`, in ms since 1970 (29).
     pub async fn search_offset(&self, queue: &MessageQueue, timestamp: i64) -> Result<i64> {
+        let boundary_type = Some("LOWER");
         self.core
             .offset_at(
                 OffsetSource::Any,
                 queue,
                 timestamp,
-                Some("LOWER"),
+                boundary_type,
                 self.timeout,
             )
             .await
@@ -169,10 +173,8 @@ impl Admin {
         timestamp: i64,
         forward: bool,
     ) -> Result<Vec<QueueReset>> {
-        let route = self
-            .core
-            .refresh_route(topic, std::time::Duration::ZERO)
-            .await?;
+        let max_age = std::time::Duration::ZERO;
+        let route = self.core.refresh_route(topic, max_age).await?;
         self.reset_queues_offline(&route.readable, group, timestamp, forward)
             .await
     }
@@ -221,7 +223,7 @@ impl Admin {
         let broker_offset = self.max_offset(queue).await?;
         let consumer_offset = self.consumer_offset(group, queue).await?;
         let timestamp_offset = match timestamp {
-            -1 => broker_offset,
+            END_OF_QUEUES => broker_offset,
             _ => self.search_offset(queue, timestamp).await?,
         };
         // Moving ahead skips messages, so it needs `forward`.

@@ -15,7 +15,7 @@ use crate::core::header_of;
 use crate::error::{Error, Result};
 
 impl Admin {
-    /// Lists a group's *open* dead letters at a broker (31005): those that were neither sent again nor discarded.
+    /// Lists a group's *open* dead letters at a broker (31005): those that were neither replayed nor discarded.
     /// Returns ascending ranges of offsets in queue 0 of the dead-letter topic.
     pub async fn open_dead_letters(&self, addr: &str, group: &str) -> Result<Vec<Range<i64>>> {
         let request =
@@ -33,7 +33,8 @@ impl Admin {
         group: &str,
         offsets: &[Range<i64>],
     ) -> Result<i64> {
-        self.replay_or_discard(addr, group, offsets, true).await
+        let replay = true;
+        self.replay_or_discard(addr, group, offsets, replay).await
     }
 
     /// Marks [open dead letters](Self::open_dead_letters) as handled (31006). Returns how many were still open.
@@ -43,7 +44,8 @@ impl Admin {
         group: &str,
         offsets: &[Range<i64>],
     ) -> Result<i64> {
-        self.replay_or_discard(addr, group, offsets, false).await
+        let replay = false;
+        self.replay_or_discard(addr, group, offsets, replay).await
     }
 
     async fn replay_or_discard(
@@ -72,7 +74,9 @@ impl Admin {
         from: i64,
         to: i64,
     ) -> Result<()> {
-        self.move_in_queue(group, queue, (from, to), false).await
+        let dead_letter = false;
+        self.move_in_queue(group, queue, (from, to), dead_letter)
+            .await
     }
 
     /// Makes the message at `offset` a dead letter of the group, and moves the group past it as
@@ -83,8 +87,14 @@ impl Admin {
         queue: &MessageQueue,
         offset: i64,
     ) -> Result<()> {
-        self.move_in_queue(group, queue, (offset, offset.saturating_add(1)), true)
-            .await
+        let dead_letter = true;
+        self.move_in_queue(
+            group,
+            queue,
+            (offset, offset.saturating_add(1)),
+            dead_letter,
+        )
+        .await
     }
 
     async fn move_in_queue(

@@ -95,8 +95,8 @@ impl Admin {
             Some(&*changes).filter(|changes| !changes.is_empty()),
         )
         .await?;
-        // Without attributes, or in a dry run, there is nothing to verify. `key` is only for the error below.
-        let Some((key, _)) = attributes
+        // Without attributes, or in a dry run, there is nothing to verify.
+        let Some((first_key, _)) = attributes
             .clone()
             .next()
             .filter(|_| self.dry_run_log.is_none())
@@ -111,7 +111,7 @@ impl Admin {
                 if error.code()
                     == Some(minimq_protocol::code::response::REQUEST_CODE_NOT_SUPPORTED) =>
             {
-                Err(unsupported_setting(addr, key))
+                Err(unsupported_setting(addr, first_key))
             }
             answer => answer
                 .map(drop)
@@ -146,13 +146,13 @@ impl Admin {
         cluster: &str,
         topic: &TopicConfig,
     ) -> Result<Vec<String>> {
-        let mut done = Vec::new();
+        let mut changed_addrs = Vec::new();
         let mut effects = SideEffects::None;
         for (_, addr) in self.masters_to_change(cluster).await? {
             effects.track(self.create_topic(&addr, topic).await)?;
-            done.push(addr);
+            changed_addrs.push(addr);
         }
-        Ok(done)
+        Ok(changed_addrs)
     }
 
     /// Deletes a topic at one broker (215).

@@ -101,11 +101,11 @@ impl Admin {
                 end_ms: now_ms(),
             })
             .await?;
-        let parts = found.iter().map(|message| {
+        let bodies_with_hosts = found.iter().map(|message| {
             let body = String::from_utf8_lossy(message.body()).into_owned();
             (body, message.born_host().ip().to_string())
         });
-        Ok(read_traces(parts, id))
+        Ok(read_traces(bodies_with_hosts, id))
     }
 }
 
@@ -161,8 +161,8 @@ pub fn read_traces(bodies: impl IntoIterator<Item = (String, String)>, id: &str)
             }
         }
     }
-    for (request, (cost_ms, success)) in ended {
-        if let Some(consumption) = started.get_mut(&request) {
+    for (request_id, (cost_ms, success)) in ended {
+        if let Some(consumption) = started.get_mut(&request_id) {
             (consumption.cost_ms, consumption.success) = (cost_ms, success);
         }
     }
@@ -200,11 +200,11 @@ mod tests {
         let after = [
             "SubAfter", "REQ", "ID1", "9", "true", "k1", "0", "210", "CG",
         ];
-        let other = [
+        let other_message = [
             "Pub", "100", "R", "PG", "T", "ID2", "null", "null", "b:1", "5", "7", "0", "OFF",
             "true",
         ];
-        let lost = ["SubBefore", "300", "R", "CG2", "REQ2", "ID1", "0", "k1"];
+        let never_ended = ["SubBefore", "300", "R", "CG2", "REQ2", "ID1", "0", "k1"];
         let body = |records: &[&[&str]]| -> String {
             records
                 .iter()
@@ -213,9 +213,9 @@ mod tests {
         };
         let trace = read_traces(
             [
-                (body(&[&publish, &other]), "10.0.0.1".to_owned()),
+                (body(&[&publish, &other_message]), "10.0.0.1".to_owned()),
                 (body(&[&after]), "10.0.0.2".to_owned()),
-                (body(&[&before, &lost]), "10.0.0.2".to_owned()),
+                (body(&[&before, &never_ended]), "10.0.0.2".to_owned()),
             ],
             "ID1",
         );
@@ -230,7 +230,7 @@ mod tests {
             ),
             ("PG", 7, true, "10.0.0.1")
         );
-        let shown: Vec<_> = trace
+        let consumptions: Vec<_> = trace
             .consumptions
             .iter()
             .map(|consumption| {
@@ -242,7 +242,7 @@ mod tests {
                 )
             })
             .collect();
-        assert_eq!(shown, [("CG", 9, true, 2), ("CG2", -1, false, 0)]);
+        assert_eq!(consumptions, [("CG", 9, true, 2), ("CG2", -1, false, 0)]);
         let written = send.record("ID1", "OFF", 5);
         let again = read_traces([(written, "10.0.0.1".to_owned())], "ID1");
         assert_eq!(again.sends, trace.sends);

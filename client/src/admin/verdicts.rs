@@ -95,8 +95,11 @@ impl Admin {
             (Some("true"), _) => (Some(true), "keeps the message".to_owned()),
             (Some(_), _) => (Some(false), "drops the message".to_owned()),
             (None, Some(why)) => (
-                matches!(on_error, OnError::Pass | OnError::Drop)
-                    .then_some(on_error == OnError::Pass),
+                match on_error {
+                    OnError::Pass => Some(true),
+                    OnError::Drop => Some(false),
+                    OnError::Fail | OnError::DeadLetter => None,
+                },
                 format!("fails on the message, and its policy is {policy}: {why}"),
             ),
             (None, None) => (

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::outcome::{CONVERTED, OrderedOutcome, Outcome, Outcomes};
 use crate::Delivery;
 
-/// Also returns the indexes of the messages whose decode error made the handler fail.
+/// Returns the outcome, and the indexes of the messages whose decode error made the handler fail.
 fn convert_and_record_error<O>(messages: &[Delivery], output: impl Into<O>) -> (O, Vec<usize>) {
     // Find out whether the handler has returned a decode error. Downcasting cannot tell, because the handler may have
     // wrapped the error in another type. Instead, the message and the error share an `Arc` that holds the reason. If
@@ -16,7 +16,8 @@ fn convert_and_record_error<O>(messages: &[Delivery], output: impl Into<O>) -> (
     // `output.into()` drops the error.
     let decode_error_of = |(index, message): (usize, &Delivery)| {
         let reason = message.failure().take_decode_error()?;
-        Some((index, Arc::strong_count(&reason) > 1, reason))
+        let is_inside_output = Arc::strong_count(&reason) > 1;
+        Some((index, is_inside_output, reason))
     };
     let decode_errors: Vec<_> = messages
         .iter()

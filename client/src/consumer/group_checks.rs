@@ -19,7 +19,8 @@ use crate::rebalance::Allocation;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Stops reporting a set that has left a route, if the name servers do not consider that set down. Never returns.
+/// A set that has left a topic's route is reported as a problem. This task clears the problem unless the name servers
+/// consider the set down. Never returns.
 pub(super) async fn watch_absent_sets(membership: Arc<Membership>) {
     let core = &membership.core;
     let admin = Admin::new(core.clone());
@@ -31,7 +32,7 @@ pub(super) async fn watch_absent_sets(membership: Arc<Membership>) {
             && let Ok((cluster, _)) = admin.cluster_info_with_catalogs().await
         {
             for topic in topics {
-                // Refresh the route first, so that it lists a returned set before that set's problem is cleared.
+                // Refresh first, so that a set that has come back is in the route before its problem is cleared.
                 core.refresh_route_after_error(topic.name()).await;
                 topic.broker_sets.reconcile_with(&cluster);
             }
@@ -39,8 +40,8 @@ pub(super) async fn watch_absent_sets(membership: Arc<Membership>) {
     }
 }
 
-/// Reports a problem for each topic whose messages the group misses because its members' subscriptions differ. Not for
-/// broadcasting consumers. Never returns.
+/// Reports a problem for each topic whose messages the group misses because its members' subscriptions differ.
+/// Broadcasting consumers do not run this task. Never returns.
 pub(super) async fn watch_subscriptions(membership: Arc<Membership>) {
     let mut problems = BTreeMap::new();
     loop {

@@ -37,7 +37,8 @@ struct HealthState {
     /// Working parts through which messages of the subscribed topics arrive.
     delivering: BTreeSet<IndicatorId>,
     failing: BTreeMap<IndicatorId, FailingPart>,
-    /// The first commit or acknowledgement that the consumer has given up storing, until `check_commits` returns it.
+    /// The error of the first commit or acknowledgement that the consumer has given up storing. It is kept until
+    /// `check_commits` returns it.
     lost_commit: Option<Error>,
     /// `None` until the application subscribes to events, and after the consumer has stopped.
     events: Option<broadcast::Sender<ConsumerEvent>>,

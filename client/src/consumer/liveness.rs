@@ -152,11 +152,11 @@ impl LivenessMonitor {
                 .map(|connection| connection.received_bytes())
         };
         loop {
-            let before = received_bytes();
+            let bytes_before = received_bytes();
             // Only a quiet server is probed, and a failed probe counts only if the server is still quiet: on a slow
             // network, the probe's answer may wait behind large answers.
             let is_quiet =
-                || received_bytes().is_none_or(|bytes| bytes == 0 || Some(bytes) == before);
+                || received_bytes().is_none_or(|bytes| bytes == 0 || Some(bytes) == bytes_before);
             sleep(PROBE_INTERVAL).await;
             let error = match is_quiet() {
                 true => self.probe(&addr, &topic).await.err().filter(|_| is_quiet()),

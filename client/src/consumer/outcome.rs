@@ -96,11 +96,11 @@ impl OrderedOutcome {
         Self::SuspendFor(Duration::new(u64::MAX, 1))
     }
 
-    pub(super) fn into_outcome(self, pause: Duration) -> Outcome {
+    pub(super) fn into_outcome(self, suspend_time: Duration) -> Outcome {
         match self {
             Self::Done => Outcome::Done,
             rejected if rejected == Self::reject() => Outcome::Reject,
-            Self::Suspend => Outcome::retry_after(pause),
+            Self::Suspend => Outcome::retry_after(suspend_time),
             Self::SuspendFor(pause) => Outcome::retry_after(pause),
         }
     }

@@ -68,7 +68,8 @@ impl PullConsumerBuilder {
 
     /// Starts the consumer.
     pub async fn start(self) -> Result<PullConsumer> {
-        let handle = self.spec.start(None).await?;
+        let handler = None;
+        let handle = self.spec.start(handler).await?;
         let Mode::Pulling(assignment) = &handle.mode else {
             unreachable!("its builder has no setting for receiving")
         };
@@ -159,7 +160,8 @@ impl PullConsumer {
     /// Fails if an offset was not stored. The error is [`Error::CommitLost`] if the queue has gone to another member,
     /// which gets the messages again.
     pub async fn commit(&self) -> Result<()> {
-        self.poller.finish_own_or_others(usize::MAX);
+        let max_other_clones = usize::MAX;
+        self.poller.finish_own_or_others(max_other_clones);
         self.handle.commit().await
     }
 
@@ -308,12 +310,11 @@ impl PullConsumer {
             .core()
             .first_offset_since(&queue, timestamp, OFFSET_TIMEOUT)
             .await?;
-        if first_offset
-            < self
-                .core()
-                .max_offset(OffsetSource::Master, &queue, OFFSET_TIMEOUT)
-                .await?
-        {
+        let max_offset = self
+            .core()
+            .max_offset(OffsetSource::Master, &queue, OFFSET_TIMEOUT)
+            .await?;
+        if first_offset < max_offset {
             return Ok(first_offset);
         }
         // All messages are older. A search without a boundary type returns the nearest message, which is the last one.
@@ -350,7 +351,8 @@ impl PullConsumer {
     pub async fn shutdown(&self) {
         if self.auto_commit {
             // If several clones have polled, one may still be working, so their messages are not marked.
-            self.poller.finish_own_or_others(1);
+            let max_other_clones = 1;
+            self.poller.finish_own_or_others(max_other_clones);
         }
         _ = self.stop().await;
     }

@@ -97,6 +97,7 @@ impl PushConsumerBuilder {
 
     /// Records consumed messages and their results in the topic `RMQ_SYS_TRACE_TOPIC`. Off by default.
     pub fn trace(mut self, on: bool) -> Self {
+        // An empty name selects the default topic.
         self.spec.settings.trace = on.then(String::new);
         self
     }
@@ -175,7 +176,7 @@ impl PushConsumerBuilder {
         O: Into<OrderedOutcome>,
     {
         self.spec.settings.is_ordered = true;
-        // `max_span` limits how far consumption runs ahead of a stuck message, which an ordered handler never does.
+        // The span limits how far consumption runs ahead of a stuck message. An ordered handler never runs ahead.
         self.spec.settings.limits.span = None;
         if let Some(receiving) = &mut self.spec.settings.receiving {
             receiving.in_order = true;

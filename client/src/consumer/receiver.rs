@@ -168,8 +168,9 @@ impl Receiver {
             self.clone(),
             |receiver| async move {
                 loop {
+                    let long_poll_time = receiver.handle.membership.settings.pull_hold;
                     match receiver
-                        .receive(1, receiver.handle.membership.settings.pull_hold)
+                        .receive(1, long_poll_time)
                         .await
                         .map(|mut messages| messages.pop())
                     {

@@ -154,7 +154,9 @@ impl ConsumerSpec {
         for (topic, filter) in self.filters {
             subscriptions.push(new_subscription(&core, &topic, filter)?);
         }
-        if !settings.broadcast && (handler.is_some() || settings.receiving.is_some()) {
+        let gets_retries =
+            !settings.broadcast && (handler.is_some() || settings.receiving.is_some());
+        if gets_retries {
             subscriptions.push(Subscription::new(name::retry_topic(&group), Filter::all())?);
         }
         wait_for_predecessor(&core, &group).await?;
@@ -198,7 +200,7 @@ fn new_subscription(core: &Core, topic: &str, filter: Filter) -> Result<Subscrip
     Subscription::new(topic, filter)
 }
 
-/// Fails if this client already has a consumer of the group, or waits for that consumer if it is stopping. Brokers
+/// Fails if this client has a running consumer of the group, and waits for a consumer that is stopping. Brokers
 /// cannot tell two such consumers apart, so the new one would get the queue locks of the one that is still draining.
 async fn wait_for_predecessor(core: &Core, group: &str) -> Result<()> {
     let predecessor = core
@@ -482,12 +484,14 @@ impl ConsumerMember for RegisteredConsumer {
                 broker.unwrap_or_default(),
                 message.queue_id(),
             ));
+            // The queue's bounds are unknown.
+            let (min_offset, max_offset) = (0, 0);
             match Delivery::new(
                 &handler.membership.core.settings,
                 message,
                 Some(&queue),
-                0,
-                0,
+                min_offset,
+                max_offset,
             ) {
                 Ok(delivery) => Some(handler.consume_directly(delivery).await),
                 Err(error) => {

@@ -123,7 +123,7 @@ impl Default for Settings {
 
 impl Settings {
     /// How long a stop, a seek or a rebalance waits for the application to finish its messages. If the application has
-    /// set no drain time, a rebalance lets handlers run until their timeout before this wait begins.
+    /// set no drain time, a rebalance first lets handlers run until their timeout, and only then begins this wait.
     pub(crate) fn drain(&self) -> Duration {
         self.drain.unwrap_or(Duration::from_secs(10))
     }
@@ -143,8 +143,8 @@ impl Settings {
         self.pull_batch.unwrap_or(default_batch as i32)
     }
 
-    /// Limits the size of a pull's answer, so that it does not use up a small memory budget. `None` leaves the limit to
-    /// the broker.
+    /// Limits a pull's answer to a quarter of the memory budget, so that one answer does not use up a small budget.
+    /// `None` leaves the limit to the broker.
     pub(crate) fn pull_bytes(&self) -> Option<i32> {
         const MAX_ANSWER_BYTES: usize = 16 << 20;
         let bytes = self.limits.bytes.div_ceil(4);
@@ -160,13 +160,13 @@ impl Settings {
     }
 
     pub(crate) fn check(&self) -> Result<()> {
-        let check_range = |what: &'static str, value: usize, most: usize| {
-            if (1..=most).contains(&value) {
+        let check_range = |what: &'static str, value: usize, max: usize| {
+            if (1..=max).contains(&value) {
                 return Ok(());
             }
             Err(Error::invalid(
                 what,
-                format!("must be from 1 to {most}, is {value}"),
+                format!("must be from 1 to {max}, is {value}"),
             ))
         };
         if let Some(receiving) = self.receiving {

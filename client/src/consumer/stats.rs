@@ -121,7 +121,8 @@ impl Stats {
             bucket.pulled_messages += messages as u64;
             bucket.pull_ms += millis(elapsed);
         };
-        self.update_bucket(second, topic, change, 0);
+        let failures = 0;
+        self.update_bucket(second, topic, change, failures);
     }
 
     /// `elapsed` is the total handler time of these messages.
@@ -129,12 +130,14 @@ impl Stats {
         self.totals
             .consumed
             .fetch_add(messages as u64, Ordering::Relaxed);
-        self.record_handled_at(self.current_second(), topic, messages as u64, 0, elapsed);
+        let (consumed, failed) = (messages as u64, 0);
+        self.record_handled_at(self.current_second(), topic, consumed, failed, elapsed);
     }
 
     pub(crate) fn record_failure(&self, topic: &str, elapsed: Duration) {
         self.totals.failed.fetch_add(1, Ordering::Relaxed);
-        self.record_handled_at(self.current_second(), topic, 0, 1, elapsed);
+        let (consumed, failed) = (0, 1);
+        self.record_handled_at(self.current_second(), topic, consumed, failed, elapsed);
     }
 
     fn record_handled_at(
@@ -225,6 +228,7 @@ mod tests {
             stats.record_pull_at(second, "t", 6, Duration::from_millis(4));
             stats.record_handled_at(second, "t", 1, 0, Duration::from_millis(2));
         }
+        // One failure, after ten consumed messages. The mean handler time is (10 * 2 + 13) / 11 = 3 ms.
         stats.record_handled_at(10, "t", 0, 1, Duration::from_millis(13));
         let now = stats.snapshot_at(10, &["t".to_owned(), "u".to_owned()]);
         assert_eq!(

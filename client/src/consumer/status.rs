@@ -149,18 +149,21 @@ pub enum ConsumerEvent {
 pub struct ConsumerEvents(Pin<Box<dyn Stream<Item = ConsumerEvent> + Send + Sync>>);
 
 impl ConsumerEvents {
+    /// `receiver` is `None` if the consumer has stopped.
     pub(super) fn new(
         initial_events: Vec<ConsumerEvent>,
-        later: Option<broadcast::Receiver<ConsumerEvent>>,
+        receiver: Option<broadcast::Receiver<ConsumerEvent>>,
     ) -> Self {
-        let later = stream::unfold(later, |mut later| async move {
-            match later.as_mut()?.recv().await {
-                Ok(event) => Some((event, later)),
-                Err(RecvError::Lagged(count)) => Some((ConsumerEvent::Missed(count), later)),
+        let later_events = stream::unfold(receiver, |mut receiver| async move {
+            match receiver.as_mut()?.recv().await {
+                Ok(event) => Some((event, receiver)),
+                Err(RecvError::Lagged(count)) => Some((ConsumerEvent::Missed(count), receiver)),
                 Err(RecvError::Closed) => None,
             }
         });
-        Self(Box::pin(stream::iter(initial_events).chain(later).fuse()))
+        Self(Box::pin(
+            stream::iter(initial_events).chain(later_events).fuse(),
+        ))
     }
 
     /// The next event, or `None` after the last one. Safe to cancel.

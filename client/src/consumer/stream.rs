@@ -91,7 +91,8 @@ impl Stream for MessageStream {
 }
 
 async fn next_message(polls: Arc<PollState>) -> Option<Received> {
-    let mut batch = polls.next(1).await.ok()?;
+    let max_messages = 1;
+    let mut batch = polls.next(max_messages).await.ok()?;
     Some(Received {
         delivery: batch.messages.pop()?,
         queue: batch.queue,

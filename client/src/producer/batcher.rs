@@ -45,6 +45,7 @@ use crate::clock::now_ms;
 use crate::error::{Error, Result};
 use crate::message::Message;
 
+/// A message's place in its batch.
 struct BatchSlot {
     outcome: Arc<BatchOutcome>,
     index: usize,
@@ -53,8 +54,8 @@ struct BatchSlot {
 /// Starts the task that sends batches when their linger time is over. The task ends with the producer.
 pub(super) fn start(shared: &Arc<ProducerState>) {
     if shared.batcher.is_some() {
-        let linger_task = shared.stopping.clone();
-        let linger_task = linger_task.run_until_cancelled_owned(send_due_batches(shared.clone()));
+        let stopping = shared.stopping.clone();
+        let linger_task = stopping.run_until_cancelled_owned(send_due_batches(shared.clone()));
         shared.batch_tasks.spawn(async move {
             linger_task.await;
         });
@@ -390,16 +391,18 @@ async fn send_due_batches(shared: Arc<ProducerState>) {
         return;
     };
     loop {
-        let (due_now, next) = {
+        let (due_now, next_due) = {
             let mut open = batcher.open.lock();
             let now = Instant::now();
             let due_now = open.take(|batch| batch.due <= now);
-            let next = open.earliest_due();
-            open.is_timer_armed = next.is_some();
-            (due_now, next)
+            let next_due = open.earliest_due();
+            open.is_timer_armed = next_due.is_some();
+            (due_now, next_due)
         };
-        due_now.into_iter().for_each(|due| dispatch(&shared, due));
-        match next {
+        due_now
+            .into_iter()
+            .for_each(|batch| dispatch(&shared, batch));
+        match next_due {
             Some(due) => tokio::time::sleep_until(due).await,
             None => {
                 batcher.buffer_pool.lock().clear();
@@ -414,12 +417,12 @@ fn dispatch(shared: &Arc<ProducerState>, closed: FullBatch) {
     // Batches must leave in the order in which they were closed, but spawned tasks start in any order. So poll for
     // the in-flight permit once here, which takes a place in the semaphore's FIFO queue. `unconstrained` keeps tokio's
     // cooperative scheduling from skipping that poll.
-    let mut permit = Box::pin(unconstrained(shared.in_flight.clone().acquire_owned()));
-    let immediate = permit.as_mut().now_or_never();
+    let mut acquiring = Box::pin(unconstrained(shared.in_flight.clone().acquire_owned()));
+    let acquired_at_once = acquiring.as_mut().now_or_never();
     let permit = async move {
-        match immediate {
+        match acquired_at_once {
             Some(permit) => permit,
-            None => permit.await,
+            None => acquiring.await,
         }
     };
     let sending = send_closed_batch(shared.clone(), closed, permit);

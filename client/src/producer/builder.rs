@@ -279,10 +279,10 @@ impl ProducerBuilder {
         // `send_keyed_batched` always batches, with the default limits if none were set.
         let mut keyed_batching = self.settings.batching.unwrap_or_default();
         keyed_batching.max_bytes = keyed_batching.max_bytes.min(self.settings.max_message_size);
-        let (features, kind) = (self.core.settings.features, self.settings.compression);
+        let (features, codec) = (self.core.settings.features, self.settings.compression);
         // A missing codec is an error only if the application has asked for compression. A threshold of `usize::MAX`
         // turns compression off.
-        match features.require(kind.feature(), "compression") {
+        match features.require(codec.feature(), "compression") {
             Err(_) if !self.wants_compression => self.settings.compression_threshold = usize::MAX,
             Err(missing) if self.settings.compression_threshold != usize::MAX => {
                 return Err(missing);

@@ -37,7 +37,7 @@ impl HungBrokers {
         self.version() > 0 && self.probes.read().contains_key(broker)
     }
 
-    /// Whether one of `queues` is on another broker that is not hung.
+    /// Whether one of `queues` is on a broker that is neither `broker` nor hung.
     pub(super) fn has_alternative(&self, queues: &[MessageQueue], broker: &str) -> bool {
         queues
             .iter()

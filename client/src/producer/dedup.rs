@@ -105,7 +105,8 @@ impl ProducerState {
             || !routes.lost_masters(topic).is_empty()
     }
 
-    /// A message that may have to go to the home set of its `DEDUP_ID` cannot take the next queue or join a batch.
+    /// Whether the message may have to go to the home set of its `DEDUP_ID`. If so, it cannot take the next queue or
+    /// join a batch.
     pub(super) fn may_need_dedup_routing(&self, message: &Message) -> bool {
         message.get_dedup_id().is_some()
             && self.may_reach_several_sets(&self.core.add_namespace(&message.topic))
@@ -129,19 +130,19 @@ impl ProducerState {
         }
         // The candidates are the writable sets, and those that are temporarily down. An outage must not move an id to
         // another home.
-        let absent = self
+        let absent_sets = self
             .core
             .routes
             .masters_lost_within(topic, HOME_GRACE_PERIOD);
-        let mut sets: BTreeSet<&str> = absent.iter().map(String::as_str).collect();
+        let mut candidates: BTreeSet<&str> = absent_sets.iter().map(String::as_str).collect();
         for set in &route.data.queue_datas {
             if perm::is_writable(set.perm) && set.write_queue_nums > 0 {
-                sets.insert(&set.broker_name);
+                candidates.insert(&set.broker_name);
             } else {
-                sets.remove(set.broker_name.as_str());
+                candidates.remove(set.broker_name.as_str());
             }
         }
-        let Some(home) = home_set(id, sets) else {
+        let Some(home) = home_set(id, candidates) else {
             return Ok(None);
         };
         let queue = self

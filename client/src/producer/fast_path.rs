@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{SendMessageFilled, SendMessageRequest, SendMessageTemplate};
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::name;
 use minimq_protocol::properties::PropertiesBuf;
 use minimq_remoting::{CallError, PendingCall};
@@ -53,7 +54,7 @@ impl Destinations {
                 .hung_brokers
                 .has_alternative(&route.writable, &first.broker_name);
         let queues = responsive.map(|queue| {
-            let addr = route.broker(&queue.broker_name)?.get(&0)?;
+            let addr = route.broker(&queue.broker_name)?.get(&MASTER_ID)?;
             Some(Destination {
                 queue: queue.clone(),
                 addr: addr.clone(),
@@ -260,8 +261,9 @@ fn retry_on_slow_path<'p>(
             Err(Error::Refused { addr, .. }) => addr.clone(),
             _ => String::new(),
         };
-        // Count the first attempt towards the retry limit. `true` lets the setting `retry_if_unconfirmed` apply.
-        let result = shared.evaluate_attempt(&addr, result, &mut attempts, true);
+        let may_resend_unconfirmed = true;
+        // Count the first attempt towards the retry limit.
+        let result = shared.evaluate_attempt(&addr, result, &mut attempts, may_resend_unconfirmed);
         let outgoing = Outgoing::with_key(shared, message, key)?;
         shared
             .retry_until_done(&outgoing, SendTarget::Any, attempts, result)

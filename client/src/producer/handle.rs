@@ -84,16 +84,18 @@ impl Producer {
     /// # }
     /// ```
     pub fn send(&self, message: Message) -> impl Future<Output = Result<SendReceipt>> + Send {
+        let message_count = 1;
         self.shared()
             .send_counters
-            .track_unpin(1, FastSend::new(self.shared(), message))
+            .track_unpin(message_count, FastSend::new(self.shared(), message))
     }
 
     /// Sends a message to this queue only.
     pub async fn send_to(&self, queue: &MessageQueue, message: Message) -> Result<SendReceipt> {
+        let (id, born_ms) = (None, None);
         self.shared()
             .send_counters
-            .track(1, self.send_copy(Some(queue), message, None, None))
+            .track(1, self.send_copy(Some(queue), message, id, born_ms))
             .await
     }
 
@@ -117,14 +119,10 @@ impl Producer {
         id: Option<&str>,
         born_ms: Option<i64>,
     ) -> Result<SendReceipt> {
+        // Commas are excluded because they separate the ids of a batch.
+        let is_allowed_in_id = |byte: u8| byte.is_ascii_graphic() && byte != b',';
         let mut outgoing = match id {
-            // Commas are excluded because they separate the ids of a batch.
-            Some(id)
-                if id.is_empty()
-                    || !id
-                        .bytes()
-                        .all(|byte| byte.is_ascii_graphic() && byte != b',') =>
-            {
+            Some(id) if id.is_empty() || !id.bytes().all(is_allowed_in_id) => {
                 return Err(Error::invalid(
                     "id",
                     format!("{id:?} is no id of a message"),
@@ -448,9 +446,9 @@ impl ProducerState {
         };
         // Holding all permits means that no send is in flight. Close the semaphore before releasing them, so that no
         // new send can start.
-        let drained = tokio::time::timeout(self.settings.timeout, drained).await;
+        let held_permits = tokio::time::timeout(self.settings.timeout, drained).await;
         self.in_flight.close();
-        drop(drained);
+        drop(held_permits);
         if let Some(tracer) = &self.tracer {
             tracer.flush().await;
         }
@@ -461,11 +459,11 @@ impl ProducerState {
 
     /// Lets another producer of this client take the group name. Returns false if the name was already released.
     fn release_group_name(&self) -> bool {
-        let first = !self.has_left_group.swap(true, Ordering::AcqRel);
-        if first {
+        let is_first_call = !self.has_left_group.swap(true, Ordering::AcqRel);
+        if is_first_call {
             self.core.producers.remove(&self.group);
         }
-        first
+        is_first_call
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use minimq_protocol::Command;
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::request;
+use minimq_protocol::internal::MASTER_ID;
 use minimq_remoting::CallError;
 
 use super::caches::HungBrokers;
@@ -66,8 +67,11 @@ impl ProducerState {
         if probes.contains_key(&queue.broker_name) {
             return;
         }
-        let probing = self.stopping.child_token();
-        probes.insert(queue.broker_name.clone(), probing.clone().drop_guard());
+        let probe_cancellation = self.stopping.child_token();
+        probes.insert(
+            queue.broker_name.clone(),
+            probe_cancellation.clone().drop_guard(),
+        );
         self.hung_brokers.version.fetch_add(1, Ordering::Release);
         drop(probes);
         tracing::warn!(
@@ -81,7 +85,7 @@ impl ProducerState {
         );
         self.core
             .runtime
-            .spawn(probing.run_until_cancelled_owned(probe));
+            .spawn(probe_cancellation.run_until_cancelled_owned(probe));
     }
 
     /// Runs a step that precedes the send, such as connecting. If the step exceeds `limit`, returns a connect error, so
@@ -110,7 +114,9 @@ async fn probe(core: Weak<Core>, hung: Arc<HungBrokers>, queue: MessageQueue) {
         tokio::time::sleep(PROBE_INTERVAL).await;
         let Some(core) = core.upgrade() else { return };
         let addrs = core.routes.broker(&queue.broker_name).unwrap_or_default();
-        let Some(master) = addrs.get(&0) else { break };
+        let Some(master) = addrs.get(&MASTER_ID) else {
+            break;
+        };
         // Any answer shows that the broker is responsive, even a refusal.
         let request = Command::request(request::DESCRIBE_FOR_SDK).with_ext("topic", &queue.topic);
         if core

@@ -47,11 +47,11 @@ impl ProducerState {
                 .order_config(topic)
                 .await?;
             // Merge the route's queue counts into the earlier ones, so that brokers that are down keep their queues.
-            let queue_counts = self
+            let earlier_counts = self
                 .strict_order_queues
                 .get(topic)
                 .map(|cached| cached.queue_counts.clone());
-            let mut queue_counts = queue_counts.unwrap_or_default();
+            let mut queue_counts = earlier_counts.unwrap_or_default();
             queue_counts.extend(
                 route.data.queue_datas.iter().map(|queue_data| {
                     (queue_data.broker_name.clone(), queue_data.write_queue_nums)

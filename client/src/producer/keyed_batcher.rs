@@ -79,10 +79,8 @@ pub(super) async fn send(
     key: &str,
     mut message: Message,
 ) -> Result<SendReceipt> {
-    let (pending_queues, topic) = (
-        &shared.pending_queues,
-        shared.core.add_namespace(&message.topic),
-    );
+    let pending_queues = &shared.pending_queues;
+    let topic = shared.core.add_namespace(&message.topic);
     let deadline = pending_queues.batching.deadline(shared.settings.timeout);
     // Validate here, so that an invalid message does not fail its whole batch.
     shared.add_producer_properties(&mut message);
@@ -164,6 +162,7 @@ async fn run_batch_sender(shared: Arc<ProducerState>, queue: MessageQueue) {
                 .expect("only this task removes its pending queue");
             let Some((_, first)) = pending.waiting.front() else {
                 by_queue.remove(&queue);
+                // Disarm the guard, because a later send may add a new pending queue.
                 guard.1 = None;
                 return;
             };
@@ -189,8 +188,7 @@ async fn run_batch_sender(shared: Arc<ProducerState>, queue: MessageQueue) {
     }
 }
 
-/// Removes the pending queue if its task is dropped, which fails the waiting sends. Setting the second field to `None`
-/// disarms the guard.
+/// Removes the pending queue if its task is dropped, which fails the waiting sends.
 struct RemoveOnDrop<'e>(&'e ProducerState, Option<&'e MessageQueue>);
 
 impl Drop for RemoveOnDrop<'_> {
@@ -245,7 +243,8 @@ async fn send_batch(
     }
 }
 
-/// Sending a message after a failed one with the same key would break that key's order.
+/// Fails the unsent messages that have one of these keys. Sending them after a failed message would break their key's
+/// order.
 fn fail_pending_with_keys(
     shared: &ProducerState,
     queue: &MessageQueue,

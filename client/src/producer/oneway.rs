@@ -52,7 +52,8 @@ impl ProducerState {
                 result => return result,
             }
             // The first retry, which may go to another broker, needs no pause.
-            if last_broker.replace(&queue.broker_name).is_some() {
+            let is_first_retry = last_broker.replace(&queue.broker_name).is_none();
+            if !is_first_retry {
                 tokio::time::sleep(INITIAL_BACKOFF).await;
             }
         }

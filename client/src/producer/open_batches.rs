@@ -39,7 +39,7 @@ pub(super) struct OpenBatches {
 pub(super) struct TopicBatches {
     /// Includes the client's namespace.
     pub(super) name: String,
-    /// The open batches, indexed by `waits_for_store`.
+    /// The open batches, indexed by `Message::waits_for_store` (0 for false, 1 for true).
     pub(super) batches: [Option<Batch>; 2],
     /// The number of messages in the previous batch, indexed like `batches`. It sizes the next batch's allocations.
     pub(super) last_counts: [usize; 2],
@@ -58,6 +58,7 @@ pub(super) struct Batch {
     pub(super) outcome: Arc<BatchOutcome>,
 }
 
+/// Any closed batch, full or not.
 pub(super) struct FullBatch {
     pub(super) topic: String,
     pub(super) waits_for_store: bool,
@@ -78,8 +79,8 @@ pub(super) struct BatchReceipt {
     id_ends: Vec<usize>,
     /// The same for `combined.offset_id`.
     offset_id_ends: Vec<usize>,
-    /// The same for the placements. The broker reports them only if it has found a duplicate, since the offsets are
-    /// then not consecutive.
+    /// The same for the placements, which give each message's queue and offset. The broker reports them only if it has
+    /// found a duplicate, since the offsets are then not consecutive.
     placement_ends: Vec<usize>,
 }
 

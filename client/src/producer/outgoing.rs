@@ -10,6 +10,7 @@ pub(crate) struct Outgoing {
     /// The code of the send request.
     pub(crate) code: i32,
     pub(crate) sys_flag: i32,
+    /// The application's own flag.
     pub(crate) flag: i32,
     pub(crate) properties: PropertiesBuf,
     pub(crate) body: Bytes,

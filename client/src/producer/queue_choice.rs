@@ -156,11 +156,11 @@ struct BrokerLatencies {
 impl BrokerLatencies {
     fn record(&mut self, broker: &str, latency: Duration, now: Instant) {
         let ms = u64::try_from(latency.as_millis()).unwrap_or(u64::MAX);
-        let avoid = AVOID_MS_BY_LATENCY
+        let avoid_ms = AVOID_MS_BY_LATENCY
             .iter()
-            .find(|(from, _)| ms >= *from)
-            .map_or(0, |(_, avoid)| *avoid);
-        let entry = (latency, now + Duration::from_millis(avoid));
+            .find(|(min_latency_ms, _)| ms >= *min_latency_ms)
+            .map_or(0, |(_, avoid_ms)| *avoid_ms);
+        let entry = (latency, now + Duration::from_millis(avoid_ms));
         match self.brokers.get_mut(broker) {
             Some(known) => *known = entry,
             None => {
@@ -191,37 +191,37 @@ mod tests {
     use super::*;
 
     fn queues(brokers: &[(&str, i32)]) -> Vec<MessageQueue> {
-        let of = |(broker, count): &(&str, i32)| {
+        let queues_of = |(broker, count): &(&str, i32)| {
             let broker = (*broker).to_owned();
             (0..*count).map(move |id| MessageQueue::new("t", broker.clone(), id))
         };
-        brokers.iter().flat_map(of).collect()
+        brokers.iter().flat_map(queues_of).collect()
     }
 
     #[test]
     fn queues_take_turns() {
-        let (choice, queues) = (QueueSelector::new(false), queues(&[("a", 2), ("b", 2)]));
+        let (selector, queues) = (QueueSelector::new(false), queues(&[("a", 2), ("b", 2)]));
         let mut counts = HashMap::new();
         for _ in 0..40 {
             *counts
-                .entry(choice.choose("t", &queues, None).unwrap())
+                .entry(selector.choose("t", &queues, None).unwrap())
                 .or_insert(0) += 1;
         }
         assert!(counts.len() == 4 && counts.values().all(|count| *count == 10));
-        assert!(choice.choose("t", &[], None).is_none());
+        assert!(selector.choose("t", &[], None).is_none());
     }
 
     #[test]
     fn another_broker_is_tried_after_a_failure_if_there_is_one() {
-        for by_latency in [false, true] {
-            let choice = QueueSelector::new(by_latency);
+        for avoid_slow_brokers in [false, true] {
+            let selector = QueueSelector::new(avoid_slow_brokers);
             let two = queues(&[("a", 3), ("b", 1)]);
             assert!(
-                (0..20).all(|_| choice.choose("t", &two, Some("a")).unwrap().broker_name == "b")
+                (0..20).all(|_| selector.choose("t", &two, Some("a")).unwrap().broker_name == "b")
             );
             let one = queues(&[("a", 3)]);
             assert_eq!(
-                choice.choose("t", &one, Some("a")).unwrap().broker_name,
+                selector.choose("t", &one, Some("a")).unwrap().broker_name,
                 "a"
             );
         }
@@ -229,21 +229,27 @@ mod tests {
 
     #[test]
     fn a_slow_broker_is_avoided_for_its_time() {
-        let (choice, queues) = (QueueSelector::new(true), queues(&[("a", 1), ("b", 1)]));
+        let (selector, queues) = (QueueSelector::new(true), queues(&[("a", 1), ("b", 1)]));
         let now = Instant::now();
-        let always = |broker: &str, now| {
+        let always_chooses = |broker: &str, now| {
             (0..10).all(|_| {
-                choice
+                selector
                     .choose_at("t", &queues, None, now)
                     .unwrap()
                     .broker_name
                     == broker
             })
         };
-        choice.record_at("a", Some(Duration::from_millis(600)), now);
-        assert!(always("b", now));
-        choice.record_at("b", None, now);
-        assert!(always("a", now), "the least bad");
-        assert!(always("a", now + Duration::from_secs(31)), "a is back");
+        selector.record_at("a", Some(Duration::from_millis(600)), now);
+        assert!(always_chooses("b", now));
+        selector.record_at("b", None, now);
+        assert!(
+            always_chooses("a", now),
+            "both are avoided, and a has the lower latency"
+        );
+        assert!(
+            always_chooses("a", now + Duration::from_secs(31)),
+            "a latency of 600 ms is avoided for only 30 s"
+        );
     }
 }

@@ -21,9 +21,10 @@ use tokio::time::Instant;
 use super::shared::ProducerState;
 use crate::error::Error;
 
-/// A send stops waiting this long before its deadline, so that it fails with a refusal rather than a timeout. Only a
-/// refusal proves that nothing was stored.
+/// A send stops waiting up to this long before its deadline, so that it fails with a refusal rather than a timeout.
+/// Only a refusal proves that nothing was stored.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(250);
+const NO_ORDERING_FLAG: i32 = 0;
 
 pub(super) fn is_over_quota(error: &Error) -> bool {
     error.refusal_kind() == Some(RefusalKind::Quota)
@@ -70,7 +71,7 @@ impl ProducerState {
                     Ok(ordering_flag) => waiter.call(send_with_flag(ordering_flag)).await?,
                     Err(refusal) => return Ok(*refusal),
                 },
-                None => send_with_flag(0).await?,
+                None => send_with_flag(NO_ORDERING_FLAG).await?,
             };
             let Some(wait) = retry_after(&answer) else {
                 return Ok(answer);

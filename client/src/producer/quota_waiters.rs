@@ -30,8 +30,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct QuotaWaitQueues {
-    /// The key is a hash of the topic, the broker and, for ordered sends, the message queue's id. An entry exists while
-    /// it has sends.
+    /// The key is a hash of the topic, the broker and, for ordered sends, the message queue's id. A wait queue exists
+    /// while it has sends.
     by_key: Mutex<HashMap<u64, WaitQueue>>,
     hasher: RandomState,
     next_ticket: AtomicU64,
@@ -52,8 +52,8 @@ pub(super) struct Throttle {
     refusal: Command,
     until: Instant,
     /// How many sends may be in flight. A refusal sets this to 0, so no send starts until those in flight are answered.
-    /// They may be refused too, and must then be retried before the newer sends. The first send to resume sets the
-    /// window to 1.
+    /// Those sends may be refused too, and must then be retried before the newer ones. The first send to resume sets
+    /// the window to 1.
     window: usize,
 }
 
@@ -147,7 +147,9 @@ impl QuotaWaiter<'_> {
         }
         let has_older_waiter = wait_queue.waiting.range(..self.ticket).next().is_some();
         // A window of 0 admits one send once none is in flight.
-        if has_older_waiter || wait_queue.in_flight >= throttle.window.max(1) {
+        let is_window_full = wait_queue.in_flight >= throttle.window.max(1);
+        if has_older_waiter || is_window_full {
+            // Another send will wake this one, so only the time limit needs a timer.
             return Ok(Some(give_up_at));
         }
         Ok((now < throttle.until).then(|| throttle.until.min(give_up_at)))

@@ -14,7 +14,7 @@ use crate::settings::Settings;
 /// If the send has duplicates, the broker answers with placements: a comma-separated list with `QUEUE:OFFSET` for each
 /// new message, and `QUEUE:OFFSET:FIRST_KEY` for each duplicate.
 ///
-/// A new field for them would break programs that construct or destructure a `SendReceipt`. So they are packed into
+/// A new field would break programs that construct or destructure a `SendReceipt`. So the placements are packed into
 /// `transaction_id`, as `repeats=PLACEMENTS ID`. `ID` is the broker's transaction id or recall handle, if any.
 const DUPLICATES_PREFIX: &str = "repeats=";
 
@@ -66,7 +66,7 @@ impl SendReceipt {
     /// attempt of this send.
     pub fn is_duplicate(&self) -> bool {
         self.placements()
-            .is_some_and(|all| duplicate_flags(all).all(|is_duplicate| is_duplicate))
+            .is_some_and(|placements| duplicate_flags(placements).all(|is_duplicate| is_duplicate))
     }
 
     /// The indexes of the messages of a batch that are [duplicates](Self::is_duplicate).
@@ -94,7 +94,7 @@ impl SendReceipt {
     /// The transaction id or the recall handle, as the broker gave it.
     pub(super) fn broker_transaction_id(&self) -> Option<&str> {
         match self.split_transaction_id() {
-            Some((_, given)) => Some(given).filter(|given| !given.is_empty()),
+            Some((_placements, id)) => Some(id).filter(|id| !id.is_empty()),
             None => self.transaction_id.as_deref(),
         }
     }

@@ -19,6 +19,7 @@ use std::time::Duration;
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2};
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::properties::name as property;
 use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{Command, ExtFields, name, sys_flag};
@@ -136,6 +137,7 @@ pub(super) struct SendAttempts {
     /// The attempts that count towards the retry limit, because they may have reached a broker.
     counted_attempts: u32,
     total_attempts: u32,
+    /// The names of the brokers that were tried, in order.
     brokers: Vec<String>,
     /// The queue of the last attempt.
     queue_id: i32,
@@ -262,7 +264,7 @@ impl ProducerState {
                 attempts.backoff = (attempts.backoff * 2).min(MAX_BACKOFF);
                 tokio::time::sleep(backoff.max(INITIAL_BACKOFF)).await;
             }
-            self.refresh_route(&outgoing.topic, attempts.remaining() / 3)
+            self.refresh_route(&outgoing.topic, attempts.max_route_wait())
                 .await;
             result = self.attempt(outgoing, &target, &mut attempts).await;
         }
@@ -453,11 +455,11 @@ impl ProducerState {
     ) -> Result<String> {
         let is_hung = self.hung_brokers.contains(&queue.broker_name);
         if is_hung {
-            self.refresh_route(topic, attempts.remaining() / 3).await;
+            self.refresh_route(topic, attempts.max_route_wait()).await;
         }
         match route
             .broker(&queue.broker_name)
-            .and_then(|addrs| addrs.get(&0))
+            .and_then(|addrs| addrs.get(&MASTER_ID))
         {
             Some(addr) if !is_hung => Ok(addr.clone()),
             _ => {
@@ -610,13 +612,13 @@ impl ProducerState {
             SendTarget::Queue(queue) => Ok(queue),
             SendTarget::Selected(_) if queues.is_empty() => Err(no_queue()),
             SendTarget::Selected(select) => {
-                let at = panics::catch_panic("the queue selector", || select(queues)).map_err(
+                let index = panics::catch_panic("the queue selector", || select(queues)).map_err(
                     |panic| Error::invalid("queue selector", format!("panicked: {panic}")),
                 )?;
-                queues.get(at).ok_or_else(|| {
+                queues.get(index).ok_or_else(|| {
                     Error::invalid(
                         "queue selector",
-                        format!("chose queue {at} of {}", queues.len()),
+                        format!("chose queue {index} of {}", queues.len()),
                     )
                 })
             }
@@ -624,15 +626,14 @@ impl ProducerState {
     }
 }
 
-/// `what` gives the text of the timeout error.
 pub(super) async fn acquire_within<P>(
     permit: impl Future<Output = std::result::Result<P, AcquireError>>,
     timeout: Duration,
-    what: impl Fn() -> String,
+    timeout_text: impl Fn() -> String,
 ) -> Result<P> {
     let started = Instant::now();
     let timeout_error = || Error::Timeout {
-        what: what(),
+        what: timeout_text(),
         after: timeout,
     };
     let permit = tokio::time::timeout(timeout, permit).await;
@@ -693,6 +694,11 @@ impl SendAttempts {
 
     fn remaining(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    /// How long the send may wait for a refreshed route. Most of the remaining time is kept for the attempt itself.
+    fn max_route_wait(&self) -> Duration {
+        self.remaining() / 3
     }
 
     fn record_queue(&mut self, queue: &MessageQueue) {

@@ -135,6 +135,7 @@ fn notify_hooks(hooks: &[Arc<dyn SendHook>], end: &TransactionEnd<'_>) {
     }
 }
 
+/// Answers a check from the broker at `addr`, in a new task.
 pub(super) fn check(shared: &ProducerState, addr: String, check: Command) {
     let Some(checker) = shared.transaction_checker.clone() else {
         tracing::warn!(
@@ -151,12 +152,13 @@ pub(super) fn check(shared: &ProducerState, addr: String, check: Command) {
     let hooks = shared.hooks.clone();
     tokio::spawn(async move {
         let _permit = permit;
-        let outcome = async {
+        let answering = async {
             let header: CheckTransactionStateRequest =
                 check.header().map_err(|e| Error::bad_answer(&addr, e))?;
             let view =
                 MessageView::parse(check.body.clone()).map_err(|e| Error::bad_answer(&addr, e))?;
-            let delivery = Delivery::new(&core.settings, view, None, 0, 0)
+            let (queue, min_offset, max_offset) = (None, 0, 0);
+            let delivery = Delivery::new(&core.settings, view, queue, min_offset, max_offset)
                 .map_err(|e| Error::bad_answer(&addr, e))?;
             let (id, checked_message) = (delivery.id(), delivery.clone());
             let checking = AssertUnwindSafe(async { checker(delivery).await });
@@ -207,7 +209,7 @@ pub(super) fn check(shared: &ProducerState, addr: String, check: Command) {
             })??;
             Ok::<_, Error>(())
         };
-        if let Err(error) = outcome.await {
+        if let Err(error) = answering.await {
             tracing::warn!(%error, "a transaction check failed; the broker asks again");
         }
     });

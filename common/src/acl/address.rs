@@ -44,8 +44,8 @@ impl AddressList {
     pub(super) fn sorted_entries(&self) -> BTreeSet<String> {
         let all = self.matches_all.then(|| "*".to_owned());
         (self.exact.iter().map(IpAddr::to_string))
-            .chain(self.v4.iter().map(|parts| format!("4{:?}", parts.0)))
-            .chain(self.v6.iter().map(|parts| format!("6{:?}", parts.0)))
+            .chain(self.v4.iter().map(|pattern| format!("4{:?}", pattern.0)))
+            .chain(self.v6.iter().map(|pattern| format!("6{:?}", pattern.0)))
             .chain(all)
             .collect()
     }
@@ -97,31 +97,31 @@ impl AddressList {
 
     /// Expands the entry's braces or commas. Returns `None` if the entry is invalid.
     fn expand_and_add(&mut self, entry: &str) -> Option<()> {
-        if let Some(inside) = entry.strip_suffix('}') {
-            let (head, parts) = inside.split_once('{')?;
+        if let Some(before_brace) = entry.strip_suffix('}') {
+            let (head, last_parts) = before_brace.split_once('{')?;
             if !head.ends_with(['.', ':']) {
                 return None;
             }
-            for part in items(parts) {
+            for part in items(last_parts) {
                 self.exact.insert(parse_exact(&format!("{head}{part}"))?);
             }
             return Some(());
         }
-        for part in items(entry) {
-            self.add_item(part)?;
+        for item in items(entry) {
+            self.add_item(item)?;
         }
         Some(())
     }
 
-    fn add_item(&mut self, entry: &str) -> Option<()> {
-        if matches!(entry, "*" | "*.*.*.*" | "*:*:*:*:*:*:*:*") {
+    fn add_item(&mut self, item: &str) -> Option<()> {
+        if matches!(item, "*" | "*.*.*.*" | "*:*:*:*:*:*:*:*") {
             self.matches_all = true;
-        } else if !entry.contains(['*', '-']) {
-            self.exact.insert(parse_exact(entry)?);
-        } else if entry.contains(':') {
-            self.v6.push(parse_v6_pattern(entry)?);
+        } else if !item.contains(['*', '-']) {
+            self.exact.insert(parse_exact(item)?);
+        } else if item.contains(':') {
+            self.v6.push(parse_v6_pattern(item)?);
         } else {
-            self.v4.push(parse_v4_pattern(entry)?);
+            self.v4.push(parse_v4_pattern(item)?);
         }
         Some(())
     }

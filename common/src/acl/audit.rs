@@ -22,8 +22,9 @@ use crate::properties_file::PropertiesFile;
 const RATE_LIMIT_WINDOW: Duration = Duration::from_secs(10);
 const MAX_IDENTICAL_LINES: u64 = 10;
 const MAX_LINES_PER_WINDOW: usize = 1_000;
-/// Longer names, field values and texts are truncated in the log.
+/// Longer names and field values are truncated in the log.
 const MAX_FIELD_CHARS: usize = 300;
+/// Longer reasons, remarks and descriptions of changes are truncated.
 const MAX_TEXT_CHARS: usize = 4_000;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]

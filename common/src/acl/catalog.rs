@@ -72,14 +72,14 @@ impl CatalogUsers {
         for (name, user) in
             users.filter(|(name, user)| user.is_super && Some(name.as_str()) != except)
         {
-            let known = all
+            let merged = all
                 .by_name
                 .entry(name.clone())
                 .or_insert_with(|| user.clone());
-            if known.password != user.password {
+            if merged.password != user.password {
                 ambiguous.push(name);
             }
-            known.is_enabled |= user.is_enabled;
+            merged.is_enabled |= user.is_enabled;
         }
         all.by_name.retain(|name, _| !ambiguous.contains(name));
         all
@@ -134,12 +134,12 @@ impl User {
     }
 
     fn to_entry(&self, name: &str) -> UserEntry {
+        let any_resource = "";
         UserEntry {
             is_disabled: !self.is_enabled,
             is_super: self.is_super,
             password: Opaque(self.password.0.clone()),
-            // The empty resource filter leaves nothing out.
-            policies: self.acl(name, "").unwrap_or_default().policies,
+            policies: self.acl(name, any_resource).unwrap_or_default().policies,
             ..UserEntry::default()
         }
     }
@@ -179,8 +179,8 @@ impl Users {
             .any(|name| !self.migrated.contains(name) && !other.contains(name))
     }
 
-    /// If an operator has edited `file`, copies its passwords into `self`. `self` holds the users of `catalog`, and
-    /// `file` those of the local `users.json`.
+    /// `self` holds the users of `catalog`, and `file` those of the local `users.json`. If an operator has edited that
+    /// file, copies its passwords into `self`.
     ///
     /// Skips users that the catalog has changed since the file was written, because the file may hold their old
     /// password.
@@ -241,8 +241,8 @@ impl Users {
             // `UserEntry::other` holds the fields that this release does not know, which must be preserved. An entry
             // that cannot be decoded is never overwritten.
             if let Some(old) = catalog.entries.get(&key) {
-                let old = User::from_entry(old).and(old.decode::<UserEntry>().ok());
-                value.other = old.ok_or_else(|| unreadable_user_message(name))?.other;
+                let decoded = User::from_entry(old).and(old.decode::<UserEntry>().ok());
+                value.other = decoded.ok_or_else(|| unreadable_user_message(name))?.other;
             }
             if entry_bytes(&key, &value.encode().0) > limit {
                 return Err(format!("the policies of {name} may take {} KiB in the catalog: delete some entries, or \

@@ -6,8 +6,8 @@
 //!   rights as often as needed. The broker does this for most requests.
 //! - `authorize` verifies the signature and checks the rights in one step, without allocating. It is the broker's fast
 //!   path for sends.
-//! - `check` is like `authorize`, but takes `Need`s and always uses the error texts of plain accounts. The name server
-//!   uses it.
+//! - `check` is like `authorize`, but takes `Need`s (a permission on one topic or group) instead of rights, and always
+//!   uses the error texts of plain accounts. The name server uses it.
 //!
 //! A request arrives directly, from a proxy on behalf of an SDK client (the `_sdk` methods), or through a gateway (the
 //! `_via` methods).
@@ -553,8 +553,8 @@ impl AccessControl {
         };
         let rule = rule_for(actions);
         // Any one of a right's actions suffices, but `rule_for` may refuse because of a Deny on just one of them. A
-        // consumer who is denied only Pub could then not query the topic's route. So for a user, a route query (Pub or
-        // Sub) is tried again with each action alone, and an offset commit (Sub or Update) with Sub alone.
+        // consumer who is denied only Pub could then not query the topic's route. So for a user, a route query (`Use`:
+        // Pub or Sub) is tried again with each action alone, and an offset commit (Sub or Update) with Sub alone.
         let is_route_or_commit =
             actions == AccessLevel::Use.actions() || actions == AccessLevel::Commit.actions();
         if rule.allows() || account.plain.is_some() || !is_route_or_commit {
@@ -582,7 +582,7 @@ impl AccessControl {
     fn is_admin_code_granted(&self, code: i32, name: &str) -> bool {
         self.grants
             .iter()
-            .any(|(granted, account)| *granted == code && account == name)
+            .any(|(granted_code, account)| *granted_code == code && account == name)
     }
 
     fn refusal_code(&self, name: &str) -> i32 {
@@ -695,11 +695,11 @@ impl ViaGateway for AccessControl {
     {
         let (name, is_signed) = request.credentials();
         let origin = request.origin(gateway_client);
-        let admin_right = self
+        let admin_right_if_needed = self
             .admin_codes
             .binary_search(&request.code)
             .map(|_| Right::ADMIN);
-        let rights = admin_right
+        let rights = admin_right_if_needed
             .into_iter()
             .chain(needs.into_iter().map(right_of));
         self.evaluate(&self.rules.load(), origin, name, is_signed, rights)

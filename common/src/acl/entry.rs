@@ -74,7 +74,7 @@ const KINDS: [(ResourceKind, &str); 4] = [
     (ResourceKind::Namespace, "Namespace"),
 ];
 const DECISIONS: [(Decision, &str); 2] = [(Decision::Allow, "Allow"), (Decision::Deny, "Deny")];
-const ALL: &str = "All";
+const ALL_ACTIONS_KEYWORD: &str = "All";
 
 impl ResourcePattern {
     pub(super) fn named(kind: ResourceKind, name: &str) -> Self {
@@ -103,11 +103,11 @@ impl ResourcePattern {
                 "`{text:.300}` is no resource: write it as Topic:Orders, Group:billing-*, Cluster:* or *"
             )
         };
-        let (kind, rest) = text.split_once(':').ok_or_else(invalid)?;
+        let (kind, name_pattern) = text.split_once(':').ok_or_else(invalid)?;
         let kind = parse_keyword("type of resource", kind, &KINDS)?;
-        let prefix = rest.strip_suffix('*');
-        let name = prefix.unwrap_or(rest);
-        if rest != "*" && !is_valid_resource_name(kind, name) {
+        let prefix = name_pattern.strip_suffix('*');
+        let name = prefix.unwrap_or(name_pattern);
+        if name_pattern != "*" && !is_valid_resource_name(kind, name) {
             return Err(invalid());
         }
         Ok(Self {
@@ -132,6 +132,7 @@ impl ResourcePattern {
 /// Whether a resource can have this name. An entry with an invalid name would never match.
 pub(super) fn is_valid_resource_name(kind: ResourceKind, name: &str) -> bool {
     match kind {
+        // The check for groups allows the same characters as that for topics, and longer names.
         ResourceKind::Topic | ResourceKind::Group | ResourceKind::Namespace => {
             name::check_group(name).is_ok()
         }
@@ -164,7 +165,7 @@ impl Entry {
     pub(super) fn parse(info: &PolicyEntryInfo) -> Result<Self, String> {
         let pattern = ResourcePattern::parse(&info.resource)?;
         let decision = parse_keyword("decision", &info.decision, &DECISIONS)?;
-        let known = [&Actions::NAMED[..], &[(Actions::ALL, ALL)]].concat();
+        let known = [&Actions::NAMED[..], &[(Actions::ALL, ALL_ACTIONS_KEYWORD)]].concat();
         let mut actions = Actions::NONE;
         for action in &info.actions {
             actions = actions | parse_keyword("action", action, &known)?;
@@ -197,7 +198,7 @@ impl Entry {
         let mut info = PolicyEntryInfo::default();
         info.resource = self.pattern.to_string();
         info.actions = if self.actions == Actions::ALL {
-            vec![ALL.to_owned()]
+            vec![ALL_ACTIONS_KEYWORD.to_owned()]
         } else {
             self.actions.names().map(str::to_owned).collect()
         };

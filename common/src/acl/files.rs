@@ -325,7 +325,8 @@ impl AccountFiles {
             .collect()
     }
 
-    /// `index` is a position in `loaded`. Writes nothing if the result would be invalid.
+    /// `index` is a position in `loaded`, or `None` if the default file is wanted but missing. Writes nothing if the
+    /// result would be invalid.
     fn edit_file(
         &mut self,
         index: Option<usize>,
@@ -409,7 +410,8 @@ impl AccountFiles {
         if had_content && new.parsed == RawAclFile::default() {
             return Err(format!("{} became empty", path.display()));
         }
-        Rules::compile([(path, &new.parsed)], |_| {})?;
+        let ignore_warning = |_: String| {};
+        Rules::compile([(path, &new.parsed)], ignore_warning)?;
         Ok(new)
     }
 
@@ -452,7 +454,7 @@ impl AccountFiles {
 
 fn collect_yaml_files(
     folder: &Path,
-    depth: usize,
+    remaining_depth: usize,
     paths: &mut Vec<PathBuf>,
 ) -> Result<(), AclFileError> {
     let unreadable = |source| AclFileError::Unreadable {
@@ -462,8 +464,8 @@ fn collect_yaml_files(
     for entry in fs::read_dir(folder).map_err(unreadable)? {
         let path = entry.map_err(unreadable)?.path();
         if path.is_dir() {
-            if depth > 0 {
-                collect_yaml_files(&path, depth - 1, paths)?;
+            if remaining_depth > 0 {
+                collect_yaml_files(&path, remaining_depth - 1, paths)?;
             }
         } else if path
             .extension()

@@ -54,9 +54,9 @@ pub fn create_initial_users(
     let inner_name = configured.inner.as_ref().map(|inner| &inner.username);
     if let Some(initial) = &configured.initial {
         // Earlier releases did not record the first administrator in `migrated`, so a missing name does not rule out
-        // that an operator has deleted that user. It is therefore not created if an enabled Super user exists besides
-        // the broker's own. If the configuration gives both the same name, this rule does not apply, because the broker
-        // needs its user.
+        // that an operator has deleted that user. The user is therefore not created if an enabled Super user exists
+        // besides the broker's own. This rule does not apply if the first administrator is also the broker's own user,
+        // which the broker needs.
         let has_other_admin = users
             .by_name
             .iter()
@@ -91,10 +91,10 @@ pub fn create_initial_users(
 fn create_once(users: &mut Users, info: &UserInfo) -> Result<(), AclFileError> {
     let name = &info.username;
     let is_first_time = users.migrated.insert(name.clone());
+    let by_super_user = true;
     match users.by_name.get(name) {
-        // `true`: act as a Super user, so that a Super user may be created.
         None if is_first_time => users
-            .create(info, true)
+            .create(info, by_super_user)
             .map_err(|error| invalid_user_error(name, &error))?,
         None => tracing::warn!(
             "the configured user {name} is not created, because it was deleted or another Super user exists: `mqadmin \
@@ -129,14 +129,16 @@ fn migrate_accounts(settings: &AclSettings, users: &mut Users) -> Result<(), Acl
         let Some(permissions) = &account.plain else {
             continue;
         };
-        if !users.migrated.insert(name.to_string()) || users.by_name.contains_key(&**name) {
+        let is_first_time = users.migrated.insert(name.to_string());
+        if !is_first_time || users.by_name.contains_key(&**name) {
             continue;
         }
         let mut info = UserInfo::default();
         info.username = name.to_string();
         info.password = Some(account.secret.0.clone());
+        let by_super_user = true;
         let created = users
-            .create(&info, true)
+            .create(&info, by_super_user)
             .and_then(|()| users.user_mut(name));
         let user = created.map_err(|error| invalid_user_error(name, &error))?;
         user.is_super = account.admin;

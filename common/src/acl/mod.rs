@@ -197,7 +197,8 @@ impl AccessControl {
     /// # Errors
     /// The first error in any file. A server does not start if any rule is invalid.
     pub fn open(settings: AclSettings, clock: Clock) -> Result<Self, AclFileError> {
-        Self::open_kinds(settings, true, None, clock)
+        let (has_accounts, users) = (true, None);
+        Self::open_kinds(settings, has_accounts, users, clock)
     }
 
     /// As [`AccessControl::open`], but writes nothing. For checking a configuration.
@@ -205,7 +206,8 @@ impl AccessControl {
     /// # Errors
     /// As [`AccessControl::open`].
     pub fn read(settings: AclSettings, clock: Clock) -> Result<Self, AclFileError> {
-        Self::read_kinds(settings, true, None, clock)
+        let (has_accounts, users) = (true, None);
+        Self::read_kinds(settings, has_accounts, users, clock)
     }
 
     /// As [`AccessControl::open`], but chooses the kinds of accounts: `has_accounts` enables plain accounts, and
@@ -237,10 +239,10 @@ impl AccessControl {
     ) -> Result<Self, AclFileError> {
         let mut sources = RuleSources::default();
         if has_accounts {
-            let (files, accounts) =
+            let (files, plain_rules) =
                 AccountFiles::open(settings.default_file, settings.folder, clock)?;
             sources.account_files = Some(files);
-            sources.plain_rules = accounts;
+            sources.plain_rules = plain_rules;
         }
         if let Some(users) = &users {
             sources.user_file = Some(UserFile::open(&users.file)?);
@@ -346,7 +348,7 @@ impl AccessControl {
     }
 
     fn reload(&self, sources: &mut RuleSources) -> Poll {
-        let (accounts_poll, accounts) = sources
+        let (accounts_poll, new_plain_rules) = sources
             .account_files
             .as_mut()
             .map_or((Poll::Unchanged, None), AccountFiles::poll);
@@ -354,10 +356,10 @@ impl AccessControl {
             .user_file
             .as_mut()
             .map_or(Poll::Unchanged, UserFile::poll);
-        let has_changed = accounts.is_some() || users_poll == Poll::Reloaded;
-        if let Some(accounts) = accounts {
+        let has_changed = new_plain_rules.is_some() || users_poll == Poll::Reloaded;
+        if let Some(plain_rules) = new_plain_rules {
             audit::log_local_change("read the changed files of accounts");
-            sources.plain_rules = accounts;
+            sources.plain_rules = plain_rules;
         }
         if has_changed {
             self.activate_rules(sources);
@@ -432,11 +434,11 @@ impl AccessControl {
     /// The account does not exist, or its file could not be written. Servers answer with result code 210.
     pub fn delete_account(&self, access_key: &str) -> Result<(), AclFileError> {
         let rules = self.rules.load_full();
-        if rules
+        let is_user = rules
             .accounts
             .get(access_key)
-            .is_some_and(|account| account.plain.is_none())
-        {
+            .is_some_and(|account| account.plain.is_none());
+        if is_user {
             return Err(AclFileError::Refused(format!(
                 "{access_key} is a user of ACL 2.0, and would keep its rights: run `mqadmin user delete` first"
             )));

@@ -134,7 +134,9 @@ impl Policies {
         let mut matching = self
             .by_precedence()
             .into_iter()
-            .filter_map(|(kind, policy)| Some((kind, policy.find(query, addresses)?)));
+            .filter_map(|(policy_type, policy)| {
+                Some((policy_type, policy.find(query, addresses)?))
+            });
         let Some(group) = owning_group(query.name).filter(|_| query.kind == ResourceKind::Topic)
         else {
             return (query, matching.next());

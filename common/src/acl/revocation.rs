@@ -49,8 +49,10 @@ impl User {
             .zip(old.policies.by_precedence());
         (old.is_super || !self.is_super)
             && (old.is_enabled || !self.is_enabled)
-            && policies.all(|((_, new), (_, old))| {
-                new == old || old.covers(new, Decision::Allow) && new.covers(old, Decision::Deny)
+            && policies.all(|((_, new_policy), (_, old_policy))| {
+                new_policy == old_policy
+                    || old_policy.covers(new_policy, Decision::Allow)
+                        && new_policy.covers(old_policy, Decision::Deny)
             })
     }
 
@@ -66,13 +68,13 @@ impl User {
             self.is_enabled = new.is_enabled;
         }
         let policies = Arc::make_mut(&mut self.policies);
-        for ((kind, old), (_, new)) in old
+        for ((kind, old_policy), (_, new_policy)) in old
             .policies
             .by_precedence()
             .into_iter()
             .zip(new.policies.by_precedence())
         {
-            policies.get_mut(kind).replay_change(old, new);
+            policies.get_mut(kind).replay_change(old_policy, new_policy);
         }
     }
 }

@@ -113,12 +113,12 @@ impl Rights {
             topic = properties.get(property::REAL_TOPIC).unwrap_or(topic);
         }
         // `RETRY_TOPIC` names the original topic. An orderly Java consumer sends its retries itself, marks them with
-        // `RECONSUME_TIME`, and leaves the namespace out of `RETRY_TOPIC`. Its rights are on the full name, so for such
-        // a retry a right on the full name is enough.
+        // `RECONSUME_TIME`, and leaves the namespace out of `RETRY_TOPIC`. That consumer has its rights on the name
+        // with the namespace, so for such a retry a right on that name is enough.
         let is_allowed_in_namespace = |original: &str| {
-            let full = name::with_namespace(original, name::namespace_of(topic));
+            let full_name = name::with_namespace(original, name::namespace_of(topic));
             properties.get(property::RECONSUME_TIME).is_some()
-                && self.allows([level.on_topic(&full)])
+                && self.allows([level.on_topic(&full_name)])
         };
         let original_topic = is_retry_or_dlq_topic(topic)
             .then(|| properties.get(property::RETRY_TOPIC))

@@ -65,12 +65,12 @@ impl Rules {
             }
             for account in file.accounts() {
                 let name = account.access_key.as_deref().unwrap_or_default();
-                let in_file =
+                let with_location =
                     |message: String| format!("{}: account `{name}`: {message}", path.display());
-                let compiled =
-                    Account::compile(account, |message| warn(in_file(message))).map_err(in_file)?;
+                let compiled = Account::compile(account, |message| warn(with_location(message)))
+                    .map_err(with_location)?;
                 if rules.accounts.contains_key(name) {
-                    warn(in_file(
+                    warn(with_location(
                         "stands more than once; the first one counts".into(),
                     ));
                 } else {
@@ -84,7 +84,7 @@ impl Rules {
     /// A hash of the rules, for comparing servers. It does not depend on the order of entries, or on the files that
     /// they come from.
     pub(super) fn digest(&self, with_secrets: bool) -> String {
-        let sorted = |list: &BTreeMap<Box<str>, Permission>| -> BTreeMap<_, _> {
+        let permission_bytes = |list: &BTreeMap<Box<str>, Permission>| -> BTreeMap<_, _> {
             list.iter()
                 .map(|(name, permission)| (name.clone(), permission.byte()))
                 .collect()
@@ -99,7 +99,7 @@ impl Rules {
                     account.white_list.sorted_entries(),
                     account.admin,
                     [plain.default_topic, plain.default_group].map(Permission::byte),
-                    [&plain.topics, &plain.groups].map(sorted),
+                    [&plain.topics, &plain.groups].map(permission_bytes),
                 );
                 accounts.insert(name, content);
             } else {
@@ -112,14 +112,14 @@ impl Rules {
                 users.insert(name, (secret, account.admin, account.is_enabled, entries));
             }
         }
-        let mut all = format!("{:?}", (self.white_list.sorted_entries(), accounts));
+        let mut hashed_text = format!("{:?}", (self.white_list.sorted_entries(), accounts));
         // Leave out an empty map of users, so that a server without users computes the same hash as a release that does
         // not support them.
         if !users.is_empty() {
-            all.push_str(&format!("{users:?}"));
+            hashed_text.push_str(&format!("{users:?}"));
         }
         // An HMAC with an empty key serves as a plain hash.
-        let hash = SigningKey::new("").prove(all.as_bytes());
+        let hash = SigningKey::new("").prove(hashed_text.as_bytes());
         hash.map(|byte| format!("{byte:02x}")).concat()
     }
 }
@@ -209,8 +209,8 @@ pub(super) fn check_length(field: &str, text: &str) -> Result<(), String> {
 }
 
 pub(super) fn check_permission_item(item: &str) -> Result<(), String> {
-    let known = split_item(item).is_some_and(|(_, text)| Permission::parse(text).is_some());
-    if known {
+    let is_valid = split_item(item).is_some_and(|(_, text)| Permission::parse(text).is_some());
+    if is_valid {
         Ok(())
     } else {
         Err(invalid_item_message(item))

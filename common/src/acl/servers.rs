@@ -14,7 +14,8 @@ use crate::properties_file::PropertiesFile;
 /// startup.
 pub const SERVER_ACCOUNTS_FILE: &str = "server-accounts.properties";
 
-/// Reads the service accounts as Super users. Only a `minimq node` has their file; without it the result is empty.
+/// Reads the service accounts as Super users. The result is empty if their file is missing: only a `minimq node` has
+/// one.
 pub(super) fn read_server_accounts(users_file: &Path) -> Result<Users, AclFileError> {
     let path = users_file.with_file_name(SERVER_ACCOUNTS_FILE);
     let mut users = Users::default();
@@ -33,8 +34,10 @@ pub(super) fn read_server_accounts(users_file: &Path) -> Result<Users, AclFileEr
         user.username = entry.key.to_owned();
         user.password = Some(entry.value.to_owned());
         user.user_type = Some("Super".to_owned());
-        // `true`: act with the rights of a Super user.
-        users.create(&user, true).map_err(|error| invalid(&error))?;
+        let by_super_user = true;
+        users
+            .create(&user, by_super_user)
+            .map_err(|error| invalid(&error))?;
     }
     Ok(users)
 }

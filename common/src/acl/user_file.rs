@@ -114,7 +114,7 @@ impl UserFile {
         match read(&self.path) {
             Ok(users) if self.is_rolled_back_by(&users) => self.refuse_rollback(),
             Ok(mut users) => {
-                // The new file may lack the names in `migrated`.
+                // Keep the record of the users that were created at startup, which the new file may lack.
                 users.migrated.extend(self.users.migrated.iter().cloned());
                 // A handwritten file has no origin. It inherits that of the active users, so that its differences from
                 // the catalog are recognised as edits.
@@ -361,8 +361,10 @@ impl Users {
     /// The reverse of [`Users::list`] and [`Users::acls`].
     pub fn from_lists(users: &[UserInfo], acls: &[AclInfo]) -> Result<Self, UserError> {
         let mut all = Self::default();
-        // `true`: act with the rights of a Super user.
-        users.iter().try_for_each(|user| all.create(user, true))?;
+        let by_super = true;
+        users
+            .iter()
+            .try_for_each(|user| all.create(user, by_super))?;
         acls.iter().try_for_each(|acl| all.merge_acl(acl))?;
         Ok(all)
     }
@@ -400,6 +402,7 @@ impl Users {
                 content.push('\n');
             }
         }
+        // With an empty key, the signature serves as a plain hash.
         let hash = SigningKey::new("").prove(content.as_bytes());
         hash.map(|byte| format!("{byte:02x}")).concat()
     }
@@ -459,7 +462,7 @@ fn read(path: &Path) -> Result<Users, AclFileError> {
 }
 
 /// Rejects unknown JSON members, because a misspelt or misplaced `sourceIps` or `userStatus` would allow more than
-/// intended. `parent` is the name of the member that holds `value`.
+/// intended. `parent` is the name of the member that holds `value`, or empty at the root.
 fn reject_unknown_members(parent: &str, value: &Value<'_>) -> Result<(), String> {
     let known: &[&str] = match parent {
         "" => &["users", "acls", "migrated", "catalog"],

@@ -15,11 +15,13 @@ use super::policy::{POLICY_TYPES, Policies, PolicyType};
 pub const USER_REMARK: &str = "ACL 2.0: ";
 
 const MAX_USERS: usize = 10_000;
-/// The limit per user. A check scans these entries linearly.
+/// The limit per user on policy entries whose pattern ends in `*`. A check scans these entries linearly.
 const MAX_PREFIX_ENTRIES: usize = 1_000;
 /// Applies to names and passwords, in bytes.
 const MAX_CREDENTIAL_LEN: usize = 255;
+/// The keywords for `is_super`.
 const USER_TYPES: [(bool, &str); 2] = [(false, "Normal"), (true, "Super")];
+/// The keywords for `is_enabled`.
 const USER_STATUSES: [(bool, &str); 2] = [(true, "enable"), (false, "disable")];
 const ONLY_SUPER: &str = "only a Super user may create, change or delete a Super user";
 
@@ -91,13 +93,13 @@ impl Users {
     /// Creates a user (request 3001).
     pub fn create(&mut self, info: &UserInfo, by_super: bool) -> Result<(), UserError> {
         let name = checked_name(&info.username)?;
-        let new = User {
+        let defaults = User {
             password: Secret::default(),
             is_super: false,
             is_enabled: true,
             policies: Arc::default(),
         };
-        let user = new.with_changes(info, by_super)?;
+        let user = defaults.with_changes(info, by_super)?;
         if self.by_name.contains_key(name) {
             return Err(format!(
                 "the user {name} exists already: change it with `mqadmin user alter`"
@@ -139,7 +141,8 @@ impl Users {
     /// Returns a user without its password (request 3004).
     pub fn get(&self, name: &str) -> Result<Option<UserInfo>, UserError> {
         let user = self.by_name.get(checked_name(name)?);
-        Ok(user.map(|user| user.info(name, false)))
+        let with_password = false;
+        Ok(user.map(|user| user.info(name, with_password)))
     }
 
     /// Lists the users whose names contain `filter` (request 3005).
@@ -233,7 +236,8 @@ impl Users {
             .by_name
             .get(name)
             .ok_or_else(|| unknown_user_error(name))?;
-        Ok(user.acl(name, ""))
+        let any_resource = "";
+        Ok(user.acl(name, any_resource))
     }
 
     /// Lists the entries whose subject and resource contain the given filters (request 3010).
@@ -264,7 +268,8 @@ impl Users {
 
     /// Whether `self` and `other` agree on the password, type and status of the user `name`, or both lack that user.
     pub fn has_same_login(&self, other: &Self, name: &str) -> bool {
-        let login = |users: &Self| Some(users.by_name.get(name)?.info(name, true));
+        let with_password = true;
+        let login = |users: &Self| Some(users.by_name.get(name)?.info(name, with_password));
         login(self) == login(other)
     }
 

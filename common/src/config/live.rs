@@ -65,6 +65,7 @@ impl State {
             debug_assert_eq!(restored, Ok(true), "{key} takes the value that it had");
         }
         let mut overlaid = HashMap::new();
+        // `show` visits each key with its value.
         values.clone().show(&mut |key, local_value| {
             if let Some((_, value)) = overlay.iter().find(|(name, _)| key.is(name))
                 && values.set(key.name, value, Reading::RunTime).is_ok()
@@ -152,7 +153,7 @@ impl<T: Section> Config<T> {
         let mut problems =
             sources.ignored_security_settings::<T>(&|key| effective_value_of::<T>(&effective, key));
         expand_paths::<T>(&mut effective, &mut warnings, &mut problems);
-        // This is only the default of `aclFile`. The loop below overrides it with an explicit setting.
+        // Find the default of `aclFile`. If the key is set explicitly, the loop below overrides the default.
         let home = effective_value_of::<T>(&effective, "rocketmqHome");
         if let Some(file) =
             find_key::<T>("aclFile").and_then(|_| paths::find_acl_file(home, sources.file()))
@@ -299,6 +300,7 @@ impl<T: Section> Config<T> {
             let key = find_key::<T>(entry.key)
                 .ok_or_else(|| UpdateError::Unknown(entry.key.to_owned()))?;
             if !key.mutable {
+                // Accept an ignored key if the entry leaves its value as it is.
                 let mut candidate = T::clone(&old);
                 if key.ignored.is_some()
                     && candidate
@@ -348,10 +350,10 @@ impl<T: Section> Config<T> {
         };
         for key in updated_keys {
             state.overlaid.remove(key.name);
-            let before = state.explicit_keys.insert(key.name, Origin::RunTime);
-            if let Some(before @ (Origin::Environment(_) | Origin::CommandLine)) = before {
-                state.overridden_at_start.insert(key.name, before.clone());
-                update.overridden_at_start.push((key.name, before));
+            let old_origin = state.explicit_keys.insert(key.name, Origin::RunTime);
+            if let Some(origin @ (Origin::Environment(_) | Origin::CommandLine)) = old_origin {
+                state.overridden_at_start.insert(key.name, origin.clone());
+                update.overridden_at_start.push((key.name, origin));
             }
         }
         Ok(update)
@@ -376,13 +378,15 @@ impl<T: Section> Config<T> {
     /// The output of the servers' option `-p`: every key as `key=value`, unknown keys last. Secrets are hidden.
     #[must_use]
     pub fn print_all(&self) -> String {
-        self.print(|_| true, true)
+        let include_unknown = true;
+        self.print(|_| true, include_unknown)
     }
 
     /// The output of the servers' option `-m`: the keys declared as `important`, as `key=value`.
     #[must_use]
     pub fn print_important(&self) -> String {
-        self.print(|key| key.important, false)
+        let include_unknown = false;
+        self.print(|key| key.important, include_unknown)
     }
 
     /// The body of the answer to `GET_BROKER_CONFIG` and `GET_NAMESRV_CONFIG`, in properties format: every key that has

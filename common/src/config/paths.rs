@@ -8,7 +8,7 @@ use super::{Key, Value};
 const MAX_EXPANSION_DEPTH: usize = 8;
 const DEFAULT_ACL_FILE: &str = "conf/plain_acl.yml";
 
-/// Also true for a list of paths.
+/// Whether the key's value is a path, or a list of paths.
 pub(super) fn is_path(key: &Key) -> bool {
     key.ignored.is_none() && (key.expected == PathBuf::EXPECTED || key.name.contains("Path"))
 }
@@ -124,7 +124,7 @@ mod tests {
         };
         let home = std::env::home_dir().unwrap().display().to_string();
         let path = std::env::var("PATH").unwrap();
-        for (written, meant) in [
+        for (written, expanded) in [
             ("/plain/a~b $", "/plain/a~b $".to_owned()),
             ("~", home.clone()),
             (
@@ -134,16 +134,16 @@ mod tests {
             ("${user.home}/x", format!("{home}/x")),
             ("$PATH/x", format!("{path}/x")),
         ] {
-            assert_eq!(expand(written, &key), Ok(meant));
+            assert_eq!(expand(written, &key), Ok(expanded));
         }
-        for (written, named) in [
+        for (written, error_part) in [
             ("~other/x", "only ~ alone"),
             ("${NO_SUCH_VARIABLE}/x", "NO_SUCH_VARIABLE"),
             ("${root", "}"),
             ("${circle}", "each other"),
         ] {
             assert!(
-                expand(written, &key).unwrap_err().contains(named),
+                expand(written, &key).unwrap_err().contains(error_part),
                 "{written}"
             );
         }

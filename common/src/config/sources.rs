@@ -102,9 +102,10 @@ impl Sources {
         let known = LazyCell::new(known_variables::<T>);
         let mut problems = Vec::new();
         let mut misplaced_settings = Vec::new();
-        for word in &self.stray_arguments {
-            misplaced_settings
-                .extend(security::security_settings(word).map(|pair| (Origin::CommandLine, pair)));
+        for argument in &self.stray_arguments {
+            misplaced_settings.extend(
+                security::security_settings(argument).map(|pair| (Origin::CommandLine, pair)),
+            );
         }
         for (name, value) in &self.environment {
             let origin = || Origin::Environment(name.clone());
@@ -123,7 +124,7 @@ impl Sources {
         }
         // A misplaced setting is harmless if the configuration gives the key the same value anyway.
         for (origin, (key, value)) in misplaced_settings {
-            if value_of(key).is_none_or(|set| set.trim() != value) {
+            if value_of(key).is_none_or(|effective| effective.trim() != value) {
                 problems.push(problem(
                     origin,
                     key,
@@ -159,8 +160,8 @@ impl Sources {
         names.filter(is_misspelt).map(warning).collect()
     }
 
-    /// Warns of each `-D` option for Java, since mini-MQ ignores them all. That includes `user.home`: if a new release
-    /// obeyed it, an upgraded server would no longer find its store under `$HOME`.
+    /// Warns of each `-D` option for Java, since mini-MQ ignores them all. Even `user.home` must stay ignored:
+    /// otherwise a server that has it set would, after an upgrade, no longer find its store under `$HOME`.
     fn java_property_warnings(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
         for (variable, options) in &self.environment {
@@ -228,14 +229,14 @@ impl Sources {
         );
         T::keys(&mut |key: &'static Key| {
             // The main name comes last, so that its variable overrides those of the aliases.
-            for name in key.aliases.iter().chain(std::iter::once(&key.name)) {
+            for key_name in key.aliases.iter().chain(std::iter::once(&key.name)) {
                 // Startup goes through hundreds of keys several times. To save time, build a key's variable name only
                 // if the environment has a name of that length.
-                let len = ENV_PREFIX.len() + name.len();
+                let len = ENV_PREFIX.len() + key_name.len();
                 if !self.environment.iter().any(|(name, _)| name.len() == len) {
                     continue;
                 }
-                let variable = environment_name(name);
+                let variable = environment_name(key_name);
                 if let Some((_, value)) =
                     self.environment.iter().find(|(name, _)| *name == variable)
                 {

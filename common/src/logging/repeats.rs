@@ -88,7 +88,7 @@ impl RepeatFilter {
 
     /// Logs the counts that are due, and forgets the lines that no longer occur.
     fn log_counts(&self, now: Instant) {
-        let mut lines = Vec::new();
+        let mut due_counts = Vec::new();
         for variants in self.0.lock().values_mut() {
             variants.retain(|key, line| {
                 if line.suppressed > 0 && now >= line.next_count_at {
@@ -98,13 +98,13 @@ impl RepeatFilter {
                         "more lines like this"
                     };
                     let text = format!("{what}: {}", line.last_text.trim_end());
-                    lines.push((line.level, std::mem::take(&mut line.suppressed), text));
+                    due_counts.push((line.level, std::mem::take(&mut line.suppressed), text));
                     line.next_count_at = now + COUNT_INTERVAL;
                 }
                 line.suppressed > 0 || now < line.last_seen + COUNT_INTERVAL
             });
         }
-        for (level, count, text) in lines {
+        for (level, count, text) in due_counts {
             match level {
                 Level::ERROR => tracing::error!(count, "{text}"),
                 Level::WARN => tracing::warn!(count, "{text}"),
@@ -193,8 +193,10 @@ mod tests {
             (0..100).for_each(fail);
             repeats.log_counts(Instant::now() + FIRST_COUNT_DELAY);
             (0..7).for_each(fail);
+            // The second count is not due yet, so it will cover these 7 repeats and the next one.
             repeats.log_counts(Instant::now() + 2 * FIRST_COUNT_DELAY);
             fail(7);
+            // Logs the second count, and forgets the line.
             repeats.log_counts(Instant::now() + 2 * COUNT_INTERVAL);
             fail(8);
         });

@@ -22,9 +22,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause after a failed accept, as when the process has no file descriptors left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
-const OPEN_METRICS: &str = "application/openmetrics-text";
-const OPEN_METRICS_1: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+const OPEN_METRICS_MEDIA_TYPE: &str = "application/openmetrics-text";
+const OPEN_METRICS_CONTENT_TYPE: &str =
+    "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// A dedicated runtime for all monitoring servers in this process. A hung disk can block the threads that serve
 /// clients, and health probes must still be answered then.
@@ -88,7 +89,7 @@ pub(super) async fn serve(
 fn accepts_open_metrics(request: &Request) -> bool {
     request
         .headers("Accept")
-        .any(|kinds| kinds.contains(OPEN_METRICS))
+        .any(|accepted| accepted.contains(OPEN_METRICS_MEDIA_TYPE))
 }
 
 fn prefix_of(problem: &Problem) -> &'static str {
@@ -107,7 +108,8 @@ fn prefix_of(problem: &Problem) -> &'static str {
 /// The answer to `/readyz`. A degraded server answers 200, but without the line `ok`.
 fn readiness(list: &ProblemList) -> Response {
     let mut text = String::new();
-    if list.failures().next().is_none() {
+    let has_at_most_warnings = list.failures().next().is_none();
+    if has_at_most_warnings {
         text.push_str("ok\n");
     }
     for problem in &list.problems {
@@ -123,7 +125,8 @@ fn readiness(list: &ProblemList) -> Response {
 }
 
 async fn answer(request: Request, shared: &Arc<MonitoringState>) -> Response {
-    if !request.reads() {
+    let is_get_or_head = request.reads();
+    if !is_get_or_head {
         return Response::text("405 Method Not Allowed", "only GET is answered\n");
     }
     match request.path.as_str() {
@@ -161,9 +164,9 @@ async fn scrape_metrics(shared: Arc<MonitoringState>, open_metrics: bool) -> Res
         Ok(Ok((text, dropped_series))) => {
             shared.warn_of_dropped_series(dropped_series);
             let content_type = if open_metrics {
-                OPEN_METRICS_1
+                OPEN_METRICS_CONTENT_TYPE
             } else {
-                PROMETHEUS
+                PROMETHEUS_CONTENT_TYPE
             };
             Response::new("200 OK", content_type, text)
         }

@@ -274,17 +274,17 @@ fn dropped_series_warning(
     warned_metrics: &mut BTreeSet<String>,
     dropped_series: Vec<(String, u64)>,
 ) -> Option<String> {
-    let new = dropped_series.into_iter();
-    let new: Vec<String> = new
+    let unreported: Vec<String> = dropped_series
+        .into_iter()
         .filter(|(name, _)| warned_metrics.insert(name.clone()))
         .map(|(name, count)| format!("{count} of {name}"))
         .collect();
-    (!new.is_empty()).then(|| {
+    (!unreported.is_empty()).then(|| {
         format!(
             "/metrics lacks series: {}. Each topic and group has its own, and a metric has at most \
              metricsOtelCardinalityLimit={series_limit}. Set that key higher and start again, or delete topics and \
              groups that nobody needs",
-            new.join(", ")
+            unreported.join(", ")
         )
     })
 }
@@ -313,8 +313,9 @@ mod tests {
     fn metrics_without_all_their_series_are_named_once_with_the_remedy() {
         let mut warned_metrics = BTreeSet::new();
         let mut warn = |names: &[&str]| {
-            let dropped_series = names.iter().map(|name| ((*name).to_owned(), 2));
-            dropped_series_warning(3, &mut warned_metrics, dropped_series.collect())
+            let (series_limit, dropped_count) = (3, 2);
+            let dropped_series = names.iter().map(|name| ((*name).to_owned(), dropped_count));
+            dropped_series_warning(series_limit, &mut warned_metrics, dropped_series.collect())
         };
         let text = warn(&["messages_in", "messages_out"]).unwrap();
         for part in [

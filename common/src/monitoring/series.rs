@@ -108,6 +108,7 @@ impl Figure for Histogram {
 pub struct Family<'s, F> {
     name: &'s str,
     encoder: MetricEncoder<'s>,
+    /// How many more series this metric may have.
     remaining: usize,
     dropped: u64,
     dropped_series: &'s mut DroppedSeries,

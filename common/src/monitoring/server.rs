@@ -73,12 +73,12 @@ impl Monitoring {
         server: &Server<S>,
         role: &Arc<R>,
         config: &MonitoringKeys,
-        port: u16,
+        metrics_port: u16,
         node: Node,
     ) -> Result<Option<Self>, MonitoringError> {
         let latencies = Arc::new(Latencies::default());
         let served = Served::new(role, latencies.clone());
-        let monitoring = Self::start_with(config, (port, server.tls()), node, served)?;
+        let monitoring = Self::start_with(config, (metrics_port, server.tls()), node, served)?;
         if monitoring.is_some() {
             server.measure(latencies);
         }

@@ -4,7 +4,7 @@
 
 use wasmparser::{DataKind, DataSectionReader, Operator, Parser, Payload};
 
-const MIN_SEGMENTS: u32 = 100;
+const MIN_SEGMENTS_TO_MERGE: u32 = 100;
 const DATA_SECTION_ID: u8 = 11;
 /// The start of a data section: one segment, active, at `i32.const 0`.
 const ONE_SEGMENT_AT_ZERO: [u8; 5] = [1, 0, 0x41, 0, 0x0b];
@@ -17,7 +17,7 @@ pub(crate) fn merge_segments(module: &[u8]) -> Option<Vec<u8>> {
         match payload.ok()? {
             // A module with this section may refer to segments by index, and merging would break those references.
             Payload::DataCountSection { .. } => return None,
-            Payload::DataSection(segments) if segments.count() >= MIN_SEGMENTS => {
+            Payload::DataSection(segments) if segments.count() >= MIN_SEGMENTS_TO_MERGE => {
                 let later_sections = module.get(segments.range().end..)?;
                 // The gaps between segments are filled with zeros, so without a size limit a small module could become
                 // huge.

@@ -112,8 +112,9 @@ impl Signatures {
     ) -> Result<u64, wasmparser::BinaryReaderError> {
         let (parameters, results) = self.function_arity(index);
         let mut locals = parameters;
-        for local in body.get_locals_reader()? {
-            locals += u64::from(local?.0);
+        for declaration in body.get_locals_reader()? {
+            let (count, _type) = declaration?;
+            locals += u64::from(count);
         }
         // The stack of enclosing blocks. The outermost is the function itself.
         let mut labels = vec![Label {
@@ -141,23 +142,23 @@ impl Signatures {
                 Operator::CallIndirect { type_index, .. } => call_cost(self.type_arity(type_index)),
                 Operator::Block { blockty } | Operator::If { blockty } => {
                     basic_blocks += 1;
-                    let arity = self.block_arity(blockty);
+                    let (block_parameters, block_results) = self.block_arity(blockty);
                     labels.push(Label {
-                        values: arity.1,
+                        values: block_results,
                         is_loop: false,
                     });
-                    arity.0 + arity.1
+                    block_parameters + block_results
                 }
                 Operator::Loop { blockty } => {
                     (basic_blocks, loop_depth) = (basic_blocks + 1, loop_depth + 1);
-                    let arity = self.block_arity(blockty);
+                    let (block_parameters, block_results) = self.block_arity(blockty);
                     // A branch to a loop passes the loop's parameters, whereas a branch to any other block passes that
                     // block's results.
                     labels.push(Label {
-                        values: arity.0,
+                        values: block_parameters,
                         is_loop: true,
                     });
-                    arity.0 + arity.1
+                    block_parameters + block_results
                 }
                 Operator::End => {
                     if labels.pop().is_some_and(|label| label.is_loop) {
@@ -175,8 +176,8 @@ impl Signatures {
                 }
                 Operator::BrTable { targets } => {
                     basic_blocks += 1;
-                    let each = 1 + branch_values(targets.default());
-                    u64::from(targets.len()) * each
+                    let cost_per_target = 1 + branch_values(targets.default());
+                    u64::from(targets.len()) * cost_per_target
                 }
                 Operator::Return => results,
                 _ => 0,

@@ -57,8 +57,9 @@ impl Engine {
         let mut linker = Linker::new(&wasm);
         host::link(&mut linker).map_err(|e| failed(&e))?;
         wasi::link(&mut linker).map_err(|e| failed(&e))?;
-        let clock = wasm.clone();
-        let ticker = Ticker::start(move || clock.increment_epoch()).map_err(|e| failed(&e))?;
+        let ticked_engine = wasm.clone();
+        let ticker =
+            Ticker::start(move || ticked_engine.increment_epoch()).map_err(|e| failed(&e))?;
         let budget = Budget::new(config.max_instances, config.max_total_memory);
         Ok(Self {
             shared: Arc::new(EngineState {
@@ -123,7 +124,8 @@ impl Engine {
         let uses_parameters = module
             .imports()
             .any(|import| abi::reads_parameters(import.name()));
-        if let Err(start_error) = Instance::start(&filter, FilterContext::default(), None) {
+        let deployment = None;
+        if let Err(start_error) = Instance::start(&filter, FilterContext::default(), deployment) {
             match start_error.error {
                 // The test instance has no parameters, so a filter that reads them may rightly refuse to start.
                 InstanceError::Start(Failure::Guest(_) | Failure::Aborted(_))

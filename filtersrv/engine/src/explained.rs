@@ -29,7 +29,7 @@ impl<E: fmt::Display> fmt::Display for Explained<E> {
     }
 }
 
-/// Describes a filter's negative return value, as in "its own error 7".
+/// Describes a filter's negative return value. For example, `NO_CODE - 7` becomes "its own error 7".
 pub(crate) fn describe_code(code: i32) -> String {
     match code {
         abi::NO_CODE => "its own error".to_owned(),

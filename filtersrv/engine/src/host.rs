@@ -119,10 +119,9 @@ impl Host {
         (self.limits.memory_multiplier, self.limits.refused_by) = (1, None);
     }
 
-    /// Raises the limits after the filter has copied another `bytes` bytes of the body. `length` is the size of the
-    /// whole body.
-    fn record_body_read(&mut self, bytes: usize, length: usize) {
-        self.body_bytes_read = (self.body_bytes_read + bytes).min(length);
+    /// Raises the limits after the filter has copied more of the body.
+    fn record_body_read(&mut self, copied_bytes: usize, body_len: usize) {
+        self.body_bytes_read = (self.body_bytes_read + copied_bytes).min(body_len);
         self.limits.memory_multiplier = 1 + self.body_bytes_read / BODY_BYTES_PER_MEMORY_STEP;
         if self.time_limit_scales {
             self.time.multiplier = 1 + (self.body_bytes_read / BODY_BYTES_PER_TIME_STEP) as u32;
@@ -174,6 +173,7 @@ impl Host {
             .as_deref()
     }
 
+    /// The number that the guest asks for with `selector`, or an ABI error code.
     fn number(&mut self, selector: i32) -> Result<i64, i32> {
         use abi::number as n;
         if selector == n::BODY_LEN {
@@ -236,14 +236,14 @@ impl ResourceLimiter for Limits {
         desired: usize,
         _maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
-        let limit = if desired > self.max_memory.saturating_mul(self.memory_multiplier) {
+        let exceeded_limit = if desired > self.max_memory.saturating_mul(self.memory_multiplier) {
             MemoryLimit::Instance
         } else if self.reservation.grow_to(desired) {
             return Ok(true);
         } else {
             MemoryLimit::Total
         };
-        self.refused_by = Some(limit);
+        self.refused_by = Some(exceeded_limit);
         Ok(false)
     }
 
@@ -373,6 +373,7 @@ fn text(memory: &mut [u8], host: &mut Host, selector: i32, out: i32, capacity: i
     let mut id = [0; MAX_ID_LEN];
     let mut address = String::new();
     let value = match selector {
+        // For a retried message, a deployed filter gets the topic to which it is attached.
         t::TOPIC if host.deployment.is_some() && message.topic().starts_with(RETRY_PREFIX) => {
             Some(&*context.topic)
         }
@@ -385,12 +386,12 @@ fn text(memory: &mut [u8], host: &mut Host, selector: i32, out: i32, capacity: i
         }),
         t::OFFSET_MESSAGE_ID => Some(message.message_id().write(&mut id)),
         t::BORN_HOST | t::STORE_HOST => {
-            let host = if selector == t::BORN_HOST {
+            let socket_address = if selector == t::BORN_HOST {
                 message.born_host()
             } else {
                 message.store_host()
             };
-            let _ = write!(address, "{host}");
+            let _ = write!(address, "{socket_address}");
             Some(address.as_str())
         }
         _ => return abi::UNKNOWN_SELECTOR,
@@ -415,8 +416,8 @@ fn body(memory: &mut [u8], host: &mut Host, from: i32, out: i32, length: i32) ->
     if let (Some(out), Some(rest)) = (out.get_mut(..copied), rest.get(..copied)) {
         out.copy_from_slice(rest);
     }
-    let length = body.len();
-    host.record_body_read(copied, length);
+    let body_len = body.len();
+    host.record_body_read(copied, body_len);
     copied as i32
 }
 
@@ -445,8 +446,8 @@ fn log(host: &mut Host, level: i32, bytes: &[u8]) {
     }
     match level {
         ..=0 => tracing::error!(topic, group, "filter says {line:?}"),
-        1 => tracing::warn!(topic, group, "filter says {line:?}"),
-        2 => tracing::info!(topic, group, "filter says {line:?}"),
+        abi::WARN => tracing::warn!(topic, group, "filter says {line:?}"),
+        abi::INFO => tracing::info!(topic, group, "filter says {line:?}"),
         _ => tracing::debug!(topic, group, "filter says {line:?}"),
     }
 }

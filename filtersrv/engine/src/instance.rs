@@ -58,9 +58,9 @@ impl Instance {
         store.set_epoch_deadline(ticks);
         // The deadline is enforced only while this guard keeps the timer running.
         let _ticker_guard = engine.ticker.keep_ticking();
-        let filter = initialise(compiled, &mut store);
+        let initialised = initialise(compiled, &mut store);
         store.data_mut().end_call();
-        let filter_export = filter.map_err(|error| {
+        let filter_export = initialised.map_err(|error| {
             let host = store.data_mut();
             let failure = classify_failure(&error, host);
             Explained {
@@ -178,8 +178,9 @@ impl<'i> Batch<'i> {
     pub(crate) fn run_with_retry(&mut self, message: &MessageView<Bytes>) -> Result<bool, Failure> {
         let verdict = self.run(message);
         let host = self.instance.store.data();
-        // `time_limit_scales` is true only under the engine's limit, not under that of `batch_within`.
-        if !(host.time_limit_scales && matches!(verdict, Err(Failure::TimedOut(_)))) {
+        // Only the engine's limit scales with the body bytes read. The limit of `batch_within` does not.
+        let uses_engine_limit = host.time_limit_scales;
+        if !(uses_engine_limit && matches!(verdict, Err(Failure::TimedOut(_)))) {
             return verdict;
         }
         let (context, deployment) = (host.context.clone(), host.deployment.clone());

@@ -62,6 +62,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 );
 
 const WASM_MAGIC: &[u8] = b"\0asm";
+const WASM_PAGE_BYTES: u64 = 65_536;
 
 pub(crate) fn to_binary<'u>(
     upload: &'u [u8],
@@ -155,7 +156,7 @@ fn check_limits(module: &[u8], config: &EngineConfig) -> Result<(), CompileError
                     let memory = memory.map_err(|error| invalid(&error))?;
                     check_limit(
                         "bytes of memory at start",
-                        memory.initial.saturating_mul(65_536),
+                        memory.initial.saturating_mul(WASM_PAGE_BYTES),
                         config.max_memory as u64,
                     )?;
                 }
@@ -178,8 +179,8 @@ fn check_limits(module: &[u8], config: &EngineConfig) -> Result<(), CompileError
                 check_limit("types", types.count().into(), 10_000)?;
                 // Validation checks every argument of every call, so many calls with many arguments would make it slow.
                 for group in types {
-                    for kind in group.map_err(|error| invalid(&error))?.into_types() {
-                        if let CompositeInnerType::Func(function) = kind.composite_type.inner {
+                    for sub_type in group.map_err(|error| invalid(&error))?.into_types() {
+                        if let CompositeInnerType::Func(function) = sub_type.composite_type.inner {
                             let (parameters, results) = (function.params(), function.results());
                             check_limit(
                                 "parameters of one function",
@@ -206,8 +207,8 @@ fn check_interface(module: &[u8]) -> Result<(), CompileError> {
         match payload.map_err(|error| invalid(&error))? {
             Payload::TypeSection(section) => {
                 for group in section {
-                    for sub in group.map_err(|error| invalid(&error))?.into_types() {
-                        types.push(match sub.composite_type.inner {
+                    for sub_type in group.map_err(|error| invalid(&error))?.into_types() {
+                        types.push(match sub_type.composite_type.inner {
                             CompositeInnerType::Func(function) => Some(function),
                             _ => None,
                         });
@@ -286,9 +287,9 @@ fn check_interface(module: &[u8]) -> Result<(), CompileError> {
 fn allowed_import_signature(module: &str, name: &str) -> Option<(Vec<ValType>, bool)> {
     match module {
         abi::HOST => {
-            let (_, count, has_result) =
+            let (_, parameter_count, has_result) =
                 abi::functions().find(|(function, ..)| *function == name)?;
-            Some((vec![ValType::I32; count], has_result))
+            Some((vec![ValType::I32; parameter_count], has_result))
         }
         wasi::MODULE => {
             let parameters = wasi::parameter_bits(name)?.iter().map(|bits| match bits {
@@ -297,6 +298,7 @@ fn allowed_import_signature(module: &str, name: &str) -> Option<(Vec<ValType>, b
             });
             Some((parameters.collect(), name != wasi::EXIT))
         }
+        // AssemblyScript's `abort(message, file, line, column)`.
         _ => ((module, name) == abi::ABORT).then(|| (vec![ValType::I32; 4], false)),
     }
 }

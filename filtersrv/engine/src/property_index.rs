@@ -91,7 +91,7 @@ fn build_index(text: &[u8], spans: &mut Vec<PropertySpan>) {
 /// Calls `visit` with the position and byte of each separator. It tests the bytes in blocks of up to 64, because
 /// separators are so close together that a `memchr` search for each would be slower.
 fn for_each_separator(text: &[u8], mut visit: impl FnMut(usize, u8)) {
-    let mut visit = |at: usize| {
+    let mut visit_if_separator = |at: usize| {
         if let Some(byte @ (NAME_SEPARATOR | PAIR_SEPARATOR)) = text.get(at).copied() {
             visit(at, byte);
         }
@@ -105,13 +105,13 @@ fn for_each_separator(text: &[u8], mut visit: impl FnMut(usize, u8)) {
             .rev()
             .fold(0, |bits, word| bits << 8 | separator_candidate_mask(*word));
         while candidates != 0 {
-            visit(begin + candidates.trailing_zeros() as usize);
+            visit_if_separator(begin + candidates.trailing_zeros() as usize);
             candidates &= candidates - 1;
         }
         begin += 8 * block.len();
     }
     for at in begin..begin + rest.len() {
-        visit(at);
+        visit_if_separator(at);
     }
 }
 
@@ -134,17 +134,17 @@ mod tests {
     use super::*;
     use minimq_protocol::properties::Properties;
 
-    fn is_as_the_protocol_reads_it(text: &[u8]) {
+    fn assert_index_agrees_with_protocol(text: &[u8]) {
         let mut index = PropertyIndex::default();
         let properties = Properties::from_bytes(text);
         let names: Vec<&[u8]> = properties.iter_bytes().map(|(name, _)| name).collect();
         assert_eq!(index.count(text), names.len(), "{text:?}");
         for (at, name) in names.iter().enumerate() {
             assert_eq!(index.name(text, at), Some(*name), "{text:?}");
-            let last = properties.iter_bytes().filter(|(other, _)| other == name);
+            let same_name = properties.iter_bytes().filter(|(other, _)| other == name);
             assert_eq!(
                 index.value(text, name),
-                last.last().map(|(_, value)| value),
+                same_name.last().map(|(_, value)| value),
                 "{text:?}"
             );
         }
@@ -164,7 +164,7 @@ mod tests {
             b"same\x01first\x02same\x01second",
             b"KEYS\x01order-1000017\x02UNIQ_KEY\x017F0000013B2A5FFD2B279541C3240016\x02WAIT\x01true",
         ] {
-            is_as_the_protocol_reads_it(text);
+            assert_index_agrees_with_protocol(text);
         }
     }
 
@@ -179,14 +179,15 @@ mod tests {
         };
         for _ in 0..5000 {
             let length = random() % 200;
-            // Some texts have few separators, others consist mostly of them.
-            let rare = random() % 3 * 20;
+            // The last of the 12 bytes below gets a random extra weight, so that some texts have few separators.
+            let extra_weight = random() % 3 * 20;
             let text: Vec<u8> = (0..length)
                 .map(|_| {
-                    b"\x00\x01\x01\x01\x02\x02\x03ab\x7f\x80\xff"[(random() % (12 + rare)).min(11)]
+                    b"\x00\x01\x01\x01\x02\x02\x03ab\x7f\x80\xff"
+                        [(random() % (12 + extra_weight)).min(11)]
                 })
                 .collect();
-            is_as_the_protocol_reads_it(&text);
+            assert_index_agrees_with_protocol(&text);
         }
     }
 

@@ -103,29 +103,35 @@ mod tests {
             counter.fetch_add(1, Ordering::SeqCst);
         };
         let ticker = Arc::new(Ticker::start(tick).unwrap());
-        let state = || ticks.load(Ordering::SeqCst);
-        assert_eq!(state(), 0, "nothing has run yet");
+        let tick_count = || ticks.load(Ordering::SeqCst);
+        assert_eq!(tick_count(), 0, "nothing has run yet");
         for _ in 0..3 {
             let (one, other) = (ticker.keep_ticking(), ticker.keep_ticking());
             drop(one);
             // The second guard keeps the clock running.
-            let (before, begin) = (state(), Instant::now());
-            while state() < before + 5 {
-                assert!(begin.elapsed() < Duration::from_secs(30), "it stands still");
+            let (before, begin) = (tick_count(), Instant::now());
+            while tick_count() < before + 5 {
+                assert!(
+                    begin.elapsed() < Duration::from_secs(30),
+                    "the clock does not tick"
+                );
                 thread::sleep(TICK);
             }
             drop(other);
             let begin = Instant::now();
-            let mut before = state();
-            let at_rest = loop {
+            let mut before = tick_count();
+            let final_count = loop {
                 thread::sleep(TICK * 30);
-                match state() {
+                match tick_count() {
                     now if now == before => break now,
                     now => before = now,
                 }
-                assert!(begin.elapsed() < Duration::from_secs(30), "it never rests");
+                assert!(
+                    begin.elapsed() < Duration::from_secs(30),
+                    "the clock never stops"
+                );
             };
-            assert!(at_rest > 0);
+            assert!(final_count > 0);
         }
     }
 }

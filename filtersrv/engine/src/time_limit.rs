@@ -120,6 +120,8 @@ mod tests {
         Duration::from_millis(ms)
     }
 
+    /// A limit of 10 ms that began at a CPU time of 100 ms. The tests then pass the wall-clock time since that
+    /// beginning, and the thread's CPU time.
     fn limit() -> TimeLimit {
         TimeLimit {
             limit: ms(10),
@@ -142,8 +144,10 @@ mod tests {
     #[test]
     fn time_that_others_had_is_granted() {
         let mut time = limit();
-        // 30 ms have passed, and the thread ran for 4 ms of them.
+        // 30 ms have passed, and the thread ran for 4 ms of them. Earlier calls may have used those, so the call
+        // gets its whole limit again, which is 11 ticks.
         assert_eq!(time.remaining_ticks(ms(30), ms(104)), Some(11));
+        // The call has used 7 ms since its first check.
         assert_eq!(
             time.remaining_ticks(ms(60), ms(111)),
             Some(ticks(ms(3) - TICK / 2))
@@ -168,14 +172,14 @@ mod tests {
     fn an_endless_call_has_twice_the_limit_at_most() {
         let mut time = limit();
         let (mut wall, mut cpu_now) = (ms(40), ms(110));
-        let mut looks = 0;
+        let mut checks = 0;
         // The call gets a third of the processor.
         while time.remaining_ticks(wall, cpu_now).is_some() {
             wall += ms(3);
             cpu_now += ms(1);
-            looks += 1;
+            checks += 1;
         }
         assert!(cpu_now <= ms(120), "{cpu_now:?}");
-        assert!(looks <= 11);
+        assert!(checks <= 11);
     }
 }

@@ -70,6 +70,7 @@ fn zero(memory: &mut [u8], at: i32, length: i32) -> Option<()> {
     guest_slice_mut(memory, at, length).map(|out| out.fill(0))
 }
 
+/// Tells the guest that it has no arguments, or no environment variables.
 fn empty_list(mut guest: Guest<'_>, count_ptr: i32, size_ptr: i32) -> i32 {
     with_guest_memory(&mut guest, |memory, _| {
         zero(memory, count_ptr, 4).and(zero(memory, size_ptr, 4))
@@ -92,9 +93,9 @@ fn poll_oneoff(
     _subscriptions: i32,
     _events: i32,
     _count: i32,
-    out: i32,
+    event_count_ptr: i32,
 ) -> i32 {
-    with_guest_memory(&mut guest, |memory, _| zero(memory, out, 4))
+    with_guest_memory(&mut guest, |memory, _| zero(memory, event_count_ptr, 4))
 }
 
 /// Implements `fd_write`. `buffers` points to `count` pairs of a 32-bit address and length, and `out` receives the
@@ -106,10 +107,11 @@ fn write(mut guest: Guest<'_>, file: i32, buffers: i32, count: i32, out: i32) ->
         _ => return BAD_FILE,
     };
     with_guest_memory(&mut guest, |memory, host| {
-        let (words, _) =
-            guest_slice(memory, buffers, count.min(MAX_BUFFERS).checked_mul(8)?)?.as_chunks();
+        let pairs_len = count.min(MAX_BUFFERS).checked_mul(8)?;
+        let (words, _) = guest_slice(memory, buffers, pairs_len)?.as_chunks::<4>();
+        let (pairs, _) = words.as_chunks::<2>();
         let mut written = 0;
-        for [at, length] in words.as_chunks().0 {
+        for [at, length] in pairs {
             let bytes = guest_slice(memory, i32::from_le_bytes(*at), i32::from_le_bytes(*length))?;
             let bytes = bytes.get(..MAX_WRITE - written).unwrap_or(bytes);
             host.print(stream, bytes);

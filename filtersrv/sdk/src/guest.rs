@@ -32,6 +32,7 @@ fn checked(code: i32) -> Result<usize, Error> {
     usize::try_from(code).map_err(|_| Error::from_code(code))
 }
 
+/// `copy_into` returns the text's whole length, even if the buffer is too small for it.
 fn read_text(copy_into: impl Fn(*mut u8, usize) -> i32) -> Result<String, Error> {
     let mut bytes: Vec<u8> = alloc::vec![0; 128];
     let mut length = checked(copy_into(bytes.as_mut_ptr(), bytes.len()))?;

@@ -127,9 +127,10 @@ impl Message {
     pub(crate) fn text(&self, which: i32) -> Result<String, Error> {
         // The store host 127.0.0.1:10911 and the physical offset, in hexadecimal.
         let offset_id = || {
+            let physical_offset = self.numbers[2];
             Ok(format!(
                 "{:0>16}{:016X}",
-                "7F00000100002A9F", self.numbers[2]
+                "7F00000100002A9F", physical_offset
             ))
         };
         match which {

@@ -223,7 +223,7 @@ pub(crate) fn find(name: &str) -> Option<&'static CommandSpec> {
 pub(crate) fn similar_flat_command(name: &str) -> Option<&'static str> {
     let aliases = ALIASES.iter().map(|(alias, _)| *alias);
     let known = || all().map(|spec| spec.name);
-    let near = most_similar(name, known().chain(aliases)).and_then(find);
+    let close_match = most_similar(name, known().chain(aliases)).and_then(find);
     // Without a close match, suggest the shortest command that contains the typed name.
     let contains_name = |known: &&str| known.to_lowercase().contains(&name.to_lowercase());
     let shortest_containing = || {
@@ -231,7 +231,8 @@ pub(crate) fn similar_flat_command(name: &str) -> Option<&'static str> {
             .filter(contains_name)
             .min_by_key(|known| known.len())
     };
-    near.map(|spec| spec.name)
+    close_match
+        .map(|spec| spec.name)
         .or_else(|| shortest_containing().filter(|_| name.len() > 2))
 }
 
@@ -256,6 +257,8 @@ mod tests {
 
     use super::*;
     use crate::syntax::command::takes_value;
+
+    const STOCK_COMMAND_COUNT: usize = 56;
 
     #[test]
     fn names_and_letters_are_unique_and_every_command_has_an_example() {
@@ -283,7 +286,7 @@ mod tests {
         let mut commands: BTreeMap<String, usize> = BTreeMap::new();
         for line in golden("options.tsv").lines().skip(1) {
             let fields: Vec<&str> = line.split('\t').collect();
-            let [command, _, short, long, has_value] = fields.as_slice() else {
+            let [command, _usage, short, long, has_value] = fields.as_slice() else {
                 panic!("{line}")
             };
             let spec = find(command).unwrap_or_else(|| panic!("{command} is missing"));
@@ -296,11 +299,11 @@ mod tests {
                 .get_arguments()
                 .find(|option| option.get_short() == short.chars().next())
                 .unwrap_or_else(|| panic!("{command} lacks -{short}"));
-            let readable: String = long.split_whitespace().collect::<Vec<_>>().join(" ");
-            let own = option.get_long().unwrap().to_ascii_lowercase();
+            let stock_long: String = long.split_whitespace().collect::<Vec<_>>().join(" ");
+            let our_long = option.get_long().unwrap().to_ascii_lowercase();
             assert_eq!(
-                own,
-                readable.to_ascii_lowercase().replace(' ', "-"),
+                our_long,
+                stock_long.to_ascii_lowercase().replace(' ', "-"),
                 "{command} -{short}"
             );
             assert_eq!(
@@ -309,7 +312,7 @@ mod tests {
                 "{command} -{short}"
             );
         }
-        assert_eq!(commands.len(), 56, "{commands:?}");
+        assert_eq!(commands.len(), STOCK_COMMAND_COUNT, "{commands:?}");
     }
 
     #[test]
@@ -324,6 +327,6 @@ mod tests {
             assert_ne!(spec.about, about.trim(), "{name}");
             count += 1;
         }
-        assert_eq!(count, 56);
+        assert_eq!(count, STOCK_COMMAND_COUNT);
     }
 }

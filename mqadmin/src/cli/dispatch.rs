@@ -113,10 +113,11 @@ pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
     };
     let Some(verb) = find(first, second).or_else(|| find(second, first)) else {
         // In `groups lst`, the second word is probably a mistyped verb, not an argument of the flat command `groups`.
-        // So after a noun, accept a flat command only if its name is made of both words.
-        let is_wrong_verb = Noun::named(first).is_some() && !second.starts_with('-');
-        return flat.filter(|flat| !is_wrong_verb || flat.words == words);
+        // So after a noun, accept a flat command only if its name is made of both words, which leaves the same `words`.
+        let looks_like_verb = Noun::named(first).is_some() && !second.starts_with('-');
+        return flat.filter(|flat| !looks_like_verb || flat.words == words);
     };
+    // There is a choice only if the line also reads as a flat command, with another result.
     let Some(flat) = flat.filter(|flat| flat.spec.name != verb.spec.name || flat.words != words)
     else {
         return Some(verb);

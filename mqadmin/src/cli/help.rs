@@ -170,42 +170,45 @@ pub(crate) fn flat_commands() -> String {
 }
 
 pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
-    let name = words.first().map_or("", String::as_str);
+    let first_word = words.first().map_or("", String::as_str);
     let did_you_mean = |suggestion: Option<String>| {
         suggestion
             .map(|suggestion| format!(" Did you mean {suggestion}?"))
             .unwrap_or_default()
     };
-    let word = words.get(1).map(|word| word.to_ascii_lowercase());
-    if let (Some(noun), Some(word)) = (Noun::named(name), &word) {
+    let second_word = words.get(1).map(|word| word.to_ascii_lowercase());
+    if let (Some(noun), Some(word)) = (Noun::named(first_word), &second_word) {
         let suggestion = suggest_verb(noun, word)
             .or_else(|| first_command_with_verb(word).filter(|_| count_nouns_with(word) == 1))
             .or_else(|| similar_flat_command(&format!("{}{word}", noun.name)).map(preferred_name));
         let suggestion = did_you_mean(suggestion);
-        let mut lines = vec![no_such_command(&format!("{name} {word}")) + &suggestion];
+        let mut lines = vec![no_such_command(&format!("{first_word} {word}")) + &suggestion];
         lines.extend(noun_help(noun).lines().map(str::to_owned));
         return lines;
     }
     let first_as_misspelt_noun = || {
         let noun = Noun::named(closest_spelling(
-            name,
+            first_word,
             NOUNS.iter().flat_map(Noun::names).collect(),
         )?)?;
-        let with_verb = word.as_ref().and_then(|word| suggest_verb(noun, word));
+        let with_verb = second_word
+            .as_ref()
+            .and_then(|word| suggest_verb(noun, word));
         Some(with_verb.unwrap_or_else(|| noun.name.to_owned()))
     };
     let second_as_verb = || {
-        word.as_ref()
+        second_word
+            .as_ref()
             .filter(|word| count_nouns_with(word) == 1)
             .and_then(|word| first_command_with_verb(word))
     };
-    let first_as_inexact_verb = || NOUNS.iter().find_map(|noun| suggest_verb(noun, name));
-    let suggestion = first_command_with_verb(name)
+    let first_as_inexact_verb = || NOUNS.iter().find_map(|noun| suggest_verb(noun, first_word));
+    let suggestion = first_command_with_verb(first_word)
         .or_else(first_as_misspelt_noun)
         .or_else(second_as_verb)
         .or_else(|| {
-            similar_flat_command(name).map(|flat| {
-                if is_flat(name) {
+            similar_flat_command(first_word).map(|flat| {
+                if looks_like_flat_command(first_word) {
                     flat.to_owned()
                 } else {
                     preferred_name(flat)
@@ -214,7 +217,7 @@ pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
         })
         .or_else(first_as_inexact_verb);
     vec![
-        no_such_command(name) + &did_you_mean(suggestion),
+        no_such_command(first_word) + &did_you_mean(suggestion),
         "  try: mqadmin --help".to_owned(),
     ]
 }
@@ -244,12 +247,12 @@ pub(crate) fn with_tip(command: &str, mut failure: Failure) -> Failure {
     failure
 }
 
-/// Whether the typed name looks like a flat command. Someone who types `topicRout` wants `topicRoute`, not a noun and a
-/// verb.
-fn is_flat(typed: &str) -> bool {
+/// Someone who types `topicRout` wants `topicRoute`, not a noun and a verb.
+fn looks_like_flat_command(typed: &str) -> bool {
     typed.contains(char::is_uppercase)
 }
 
+/// The noun and verb for a flat command, or its flat name if it has no verb.
 fn preferred_name(flat: &str) -> String {
     verb_for(flat).unwrap_or_else(|| flat.to_owned())
 }

@@ -57,20 +57,20 @@ fn main(arguments: &[String]) -> u8 {
 fn words_in_leading_options(words: &[&str]) -> usize {
     let selects_name_servers =
         |option: &str| ["-n", "--namesrvAddr", "--context"].contains(&option);
-    let mut rest = words;
+    let mut remaining = words;
     loop {
         // An option counts only if a word follows it, because the last word must remain as the command's name.
-        rest = match rest {
-            [option, _, _, ..] if selects_name_servers(option) => &rest[2..],
-            ["--json", _, ..] => &rest[1..],
+        remaining = match remaining {
+            [option, _, _, ..] if selects_name_servers(option) => &remaining[2..],
+            ["--json", _, ..] => &remaining[1..],
             [word, _, ..]
                 if word
                     .split_once('=')
                     .is_some_and(|(option, _)| selects_name_servers(option)) =>
             {
-                &rest[1..]
+                &remaining[1..]
             }
-            _ => return words.len() - rest.len(),
+            _ => return words.len() - remaining.len(),
         };
     }
 }
@@ -129,6 +129,7 @@ fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style:
     let matches = parse(parser, &line).map_err(|failure| help::with_tip(&call.name, failure))?;
     let common = common_args(spec, &matches)?;
     let form = common.output_format();
+    let json_on_one_line = false;
     // `mqadmin console` never uses plain mode, because its web pages must not depend on whether it was started from a
     // terminal.
     let is_for_person =
@@ -144,7 +145,7 @@ fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style:
         }
         // A command that would delete something absent succeeds, with nothing to confirm or run.
         if precheck_report.has_found_nothing() {
-            print(&precheck_report.to_string_in(form, false))?;
+            print(&precheck_report.to_string_in(form, json_on_one_line))?;
             return Ok(precheck_report);
         }
         for warning in precheck_report
@@ -160,7 +161,7 @@ fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style:
         warn(&format!("mqadmin {}: warning: {warning}", call.name));
     }
     let report = execute(call, common, &line, &matches, with_dry_run_plan)?;
-    print(&report.to_string_in(form, false))?;
+    print(&report.to_string_in(form, json_on_one_line))?;
     // The precheck's warnings were printed above.
     Ok(report.without_warnings(precheck_report.warnings()))
 }
@@ -338,7 +339,7 @@ mod tests {
     use super::*;
     use crate::cli::command_list::split_command;
 
-    fn normal(words: &[&str]) -> Vec<String> {
+    fn normalised(words: &[&str]) -> Vec<String> {
         let words = Vec::from_iter(words.iter().map(|word| (*word).to_owned()));
         split_command(&words).map_or(words.clone(), |(spec, rest)| {
             normalise(&spec.to_clap(), rest)
@@ -356,7 +357,7 @@ mod tests {
             "topicRoute -t -l true",
         ] {
             let words = Vec::from_iter(line.split(' '));
-            assert_eq!(normal(&words), words);
+            assert_eq!(normalised(&words), words);
         }
     }
 
@@ -371,7 +372,7 @@ mod tests {
             ("-c -g G", "-c -g G"),
         ] {
             let words = Vec::from_iter(["resetOffsetByTime"].into_iter().chain(typed.split(' ')));
-            assert_eq!(normal(&words)[1..].join(" "), meant);
+            assert_eq!(normalised(&words)[1..].join(" "), meant);
         }
     }
 
@@ -385,8 +386,8 @@ mod tests {
                 panic!("{row}")
             };
             for name in [short, long].into_iter().filter(|name| !name.is_empty()) {
-                let next = if has_value == "True" { "1" } else { "--yes" };
-                let line = normal(&[command, &format!("-{name}"), next]);
+                let value_or_flag = if has_value == "True" { "1" } else { "--yes" };
+                let line = normalised(&[command, &format!("-{name}"), value_or_flag]);
                 let parser = split_command(&line).unwrap().0.to_clap();
                 let name = line[1].trim_start_matches('-');
                 let option = parser.get_arguments().find(|arg| {
@@ -403,14 +404,14 @@ mod tests {
     #[test]
     fn case_and_single_dashes_are_accepted() {
         assert_eq!(
-            normal(&["TOPICROUTE", "-topic", "T", "-n", "a:1"]),
+            normalised(&["TOPICROUTE", "-topic", "T", "-n", "a:1"]),
             ["topicRoute", "--topic", "T", "-n", "a:1"]
         );
         assert_eq!(
-            normal(&["topicRoute", "-tT", "-topic=T"]),
+            normalised(&["topicRoute", "-tT", "-topic=T"]),
             ["topicRoute", "-tT", "--topic=T"]
         );
-        assert_eq!(normal(&["nonsense", "-topic"]), ["nonsense", "-topic"]);
+        assert_eq!(normalised(&["nonsense", "-topic"]), ["nonsense", "-topic"]);
     }
 
     #[test]
@@ -426,17 +427,17 @@ mod tests {
             ("consumer lag -t T", "consumerProgress"),
         ] {
             let typed: Vec<&str> = typed.split(' ').collect();
-            assert_eq!(normal(&typed), [meant, "-t", "T"], "{typed:?}");
+            assert_eq!(normalised(&typed), [meant, "-t", "T"], "{typed:?}");
         }
     }
 
     #[test]
     fn a_date_and_a_time_without_quotes_are_one_value() {
         assert_eq!(
-            normal(&["resetOffsetByTime", "-s", "2026-12-23", "13:00", "-g", "G"]),
+            normalised(&["resetOffsetByTime", "-s", "2026-12-23", "13:00", "-g", "G"]),
             ["resetOffsetByTime", "-s", "2026-12-23 13:00", "-g", "G"]
         );
         let others = ["sendMessage", "-p", "2026-12-23", "13:00"];
-        assert_eq!(normal(&others), others);
+        assert_eq!(normalised(&others), others);
     }
 }

@@ -37,6 +37,7 @@ pub(crate) struct Context {
     pub(crate) needs_context: bool,
     /// The topics that a dry run would have resized. `admin` records the other changes of a dry run.
     pub(crate) planned_resizes: Rc<RefCell<Vec<String>>>,
+    /// Records the unreached sets.
     pub(crate) reach: Rc<Reach>,
     pub(crate) common: Rc<CommonArgs>,
     /// The brokers by cluster, as fetched just before the command. Only the command's first lookup uses this copy, so
@@ -74,6 +75,7 @@ impl Context {
         tls: &TlsKeys,
     ) -> Result<Self, Failure> {
         let servers = given_name_servers(&common).unwrap_or_else(|| DEFAULT_NAME_SERVER.to_owned());
+        // The list is parsed only to report an invalid address as a usage error.
         minimq_common::names::parse_list(&servers.replace(',', ";"))
             .map_err(|error| Failure::Usage(error.to_string()))?;
         let mut builder = builder_inside_server()
@@ -172,7 +174,8 @@ impl Context {
 
     /// Prints a report immediately, for commands that keep running. In JSON each report is one line.
     pub(crate) fn show(&self, report: &Report) -> Result<(), Failure> {
-        crate::output::report::print(&report.to_string_in(self.form, true))
+        let json_on_one_line = true;
+        crate::output::report::print(&report.to_string_in(self.form, json_on_one_line))
     }
 
     /// Calls `ask` for all items, up to `--parallel` at the same time. The results are in the order of `items`.
@@ -383,6 +386,7 @@ impl Context {
             return Ok(broker.to_owned());
         }
         let info = self.cluster_info().await?;
+        // The addresses are sorted by broker id, so the master comes first.
         let found = info
             .broker_addr_table
             .get(broker)

@@ -104,13 +104,13 @@ fn from_file(file: Option<PathBuf>) -> Result<Option<Account>, Failure> {
     let bytes = std::fs::read(&path).map_err(cannot("read", &path_text))?;
     let text =
         user_text::read(&bytes).map_err(|error| Failure::Usage(format!("{path_text}: {error}")))?;
-    let file = parse_tools_file(&text);
-    match (file.access_key, file.secret_key) {
+    let fields = parse_tools_file(&text);
+    match (fields.access_key, fields.secret_key) {
         (Some(access), Some(secret)) if !access.is_empty() && !secret.is_empty() => {
             Ok(Some(Account {
                 access_key: access,
                 secret_key: secret,
-                security_token: file.security_token,
+                security_token: fields.security_token,
             }))
         }
         _ if must_exist => Err(Failure::Usage(format!(
@@ -127,18 +127,18 @@ fn parse_tools_file(text: &str) -> ToolsFile {
         let Some((key, value)) = line.split_once(':') else {
             continue;
         };
-        let value = value.split(" #").next().unwrap_or_default().trim();
-        let value = ['"', '\'']
+        let without_comment = value.split(" #").next().unwrap_or_default().trim();
+        let unquoted = ['"', '\'']
             .iter()
-            .find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote))
-            .unwrap_or(value);
+            .find_map(|quote| without_comment.strip_prefix(*quote)?.strip_suffix(*quote))
+            .unwrap_or(without_comment);
         let field = match key.trim() {
             "accessKey" => &mut file.access_key,
             "secretKey" => &mut file.secret_key,
             "securityToken" => &mut file.security_token,
             _ => continue,
         };
-        *field = Some(value.to_owned());
+        *field = Some(unquoted.to_owned());
     }
     file
 }

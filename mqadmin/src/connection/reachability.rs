@@ -26,7 +26,8 @@ pub(crate) struct Reach {
 
 impl Reach {
     /// Sets the command to suggest for unreached sets, instead of "repeat the command". This is needed if the original
-    /// command would mean something else later, as a relative time does. Call this before brokers are selected.
+    /// command would mean something else later, for example because it has a relative time. Call this before brokers
+    /// are selected.
     pub(crate) fn set_retry_command(&self, command: &str) {
         self.retry_advice
             .replace(Some(format!("Run `mqadmin {command}`")));
@@ -67,7 +68,8 @@ impl Reach {
                 .values()
                 .map(|addr| (addr.clone(), name.clone()));
             self.set_by_address.borrow_mut().extend(addrs);
-            if needs == Needs::Master && !set.broker_addrs.contains_key(&0) {
+            let has_master = set.broker_addrs.contains_key(&0);
+            if needs == Needs::Master && !has_master {
                 self.record_unreached(
                     name,
                     &format!("it has no master. {retry_advice} when it has one"),

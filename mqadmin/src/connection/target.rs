@@ -107,7 +107,8 @@ impl Target {
             .into_iter()
             .flat_map(|topology| topology.catalogs)
             .find_map(|catalog| {
-                Some(catalog.with_proposer(catalog.proposer_among([catalog.set_of(broker)?])))
+                let set = catalog.set_of(broker)?;
+                Some(catalog.with_proposer(catalog.proposer_among([set])))
             }))
     }
 
@@ -116,7 +117,7 @@ impl Target {
         &self,
         catalog: &'c CatalogView,
     ) -> impl Iterator<Item = &'c str> + use<'c> {
-        let only = self
+        let named_set = self
             .broker
             .as_ref()
             .and_then(|broker| catalog.set_of(broker));
@@ -124,7 +125,7 @@ impl Target {
             .sets
             .keys()
             .map(String::as_str)
-            .filter(move |set| only.is_none_or(|only| only == *set))
+            .filter(move |set| named_set.is_none_or(|named| named == *set))
     }
 
     /// The brokers from which to read the current settings before a change. With a catalog, the proposer alone is

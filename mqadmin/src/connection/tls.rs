@@ -1,6 +1,6 @@
 //! The TLS settings of `mqadmin`, which use the same `tls.*` keys as a server's configuration. A key is looked up first
-//! in the options, then in the file of `--tls-config`, and last in the environment. If no file is given, the saved
-//! context takes its place.
+//! in the options, then in the file of `--tls-config`, and last in the environment. Without `--tls-config`, the saved
+//! context takes the file's place.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -8,6 +8,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use minimq_client::{Admin, Error};
 use minimq_protocol::body::ClusterInfo;
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::internal::catalog::sets::CatalogMembership;
 
@@ -84,7 +85,7 @@ impl CatalogView {
             .cluster_addr_table
             .get(&cluster)?
             .iter()
-            .filter_map(|set| brokers_of(set)?.get(&0));
+            .filter_map(|set| brokers_of(set)?.get(&MASTER_ID));
         let mut answers = FuturesUnordered::from_iter(
             masters.map(async |addr| (addr, admin.catalog_standing(addr).await)),
         );
@@ -105,14 +106,14 @@ impl CatalogView {
             }
         }
         // The view has the catalog's sets, and the running sets that have not joined it.
-        let (proposer, entries) = chosen?;
+        let (proposer, catalog_sets) = chosen?;
         let running = info
             .cluster_addr_table
             .get(&cluster)?
             .iter()
             .filter(|set| brokers_of(set).is_some());
-        let sets = entries.keys().chain(running).map(|name| {
-            let state = entries.get(name).map(|entry| entry.state);
+        let sets = catalog_sets.keys().chain(running).map(|name| {
+            let state = catalog_sets.get(name).map(|entry| entry.state);
             let brokers = brokers_of(name).cloned().unwrap_or_default();
             (name.clone(), SetView { state, brokers })
         });
@@ -168,6 +169,6 @@ impl SetView {
     }
 
     pub(crate) fn master(&self) -> Option<&String> {
-        self.brokers.get(&0)
+        self.brokers.get(&MASTER_ID)
     }
 }

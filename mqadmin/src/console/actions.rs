@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use maud::{Markup, html};
-use minimq_protocol::body::OffsetWrapper;
 use minimq_protocol::name;
 use minimq_protocol::timer::RecallHandle;
 
@@ -21,6 +20,8 @@ use crate::output::text::{self, quoted};
 use crate::queries::progress::group_stats;
 
 const MAX_LISTED_GROUPS: usize = 10;
+/// The special reset time that means the end of the queues.
+const AFTER_LAST_MESSAGE: i64 = -1;
 
 impl Action {
     fn has_required_fields(&self, fields: &Fields) -> bool {
@@ -32,14 +33,13 @@ impl Action {
         if let Kind::Settings(change) = self.kind {
             return change.form(self, site, fields).await;
         }
-        let clusters = match self.kind {
+        let brokers = match self.kind {
             Kind::CreateTopic | Kind::Retention => {
                 site.cx.list_brokers(None).await.unwrap_or_default()
             }
             _ => Vec::new(),
         };
-        let clusters: BTreeSet<String> =
-            clusters.into_iter().map(|broker| broker.cluster).collect();
+        let clusters: BTreeSet<String> = brokers.into_iter().map(|broker| broker.cluster).collect();
         let is_given = |field: &Field| !fields.verbatim(field.name).is_empty();
         let first_empty = self.fields.iter().find(|field| !is_given(field));
         Ok(html! {
@@ -151,8 +151,10 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
     match action.kind {
         Kind::Settings(change) => change.preview_effect(action, site, fields).await,
         Kind::Retention => retention::preview_effect(&site.cx, fields).await,
-        Kind::Replay => dead_letters::preview_effect(site, fields, true).await,
-        Kind::Discard => dead_letters::preview_effect(site, fields, false).await,
+        Kind::Replay | Kind::Discard => {
+            let is_replay = matches!(action.kind, Kind::Replay);
+            dead_letters::preview_effect(site, fields, is_replay).await
+        }
         Kind::SkipOne | Kind::DeadLetterOne | Kind::SetOffset => {
             one_queue::preview_effect(site, action.kind, fields).await
         }
@@ -207,8 +209,9 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
             })
         }
         Kind::Skip => {
-            // The time -1 means after the last message.
-            let skipped = reset_effect(site, group, topic, -1).await?.skipped;
+            let skipped = reset_effect(site, group, topic, AFTER_LAST_MESSAGE)
+                .await?
+                .skipped;
             Ok(html! {
                 p {
                     "Group " (group_link(group)) " will continue after the last message of topic "
@@ -261,7 +264,7 @@ struct ResetEffect {
     skipped: i64,
 }
 
-/// Compares a group's offsets with the offsets at `time`, in ms since 1970; −1 means after the last message.
+/// Compares a group's offsets with the offsets at `time`, which is in ms since 1970, or `AFTER_LAST_MESSAGE`.
 async fn reset_effect(
     site: &Site,
     group: &str,
@@ -275,23 +278,14 @@ async fn reset_effect(
         .cx
         .map_concurrently(&queues, |(queue, offsets)| async move {
             match time {
-                -1 => Ok(offsets.broker_offset),
+                AFTER_LAST_MESSAGE => Ok(offsets.broker_offset),
                 _ => admin.search_offset(queue, time).await,
             }
         })
         .await;
     let mut effect = ResetEffect::default();
-    for (
-        (
-            _,
-            OffsetWrapper {
-                consumer_offset, ..
-            },
-        ),
-        target,
-    ) in queues.iter().zip(targets)
-    {
-        let delta = target?.saturating_sub((*consumer_offset).max(0));
+    for ((_, offsets), target) in queues.iter().zip(targets) {
+        let delta = target?.saturating_sub(offsets.consumer_offset.max(0));
         let sum = if delta < 0 {
             &mut effect.redelivered
         } else {
@@ -325,20 +319,20 @@ pub(super) async fn submit(site: &Rc<Site>, path: &str, fields: &Fields) -> Resu
     site.tokens.redeem(token)?;
     // The action runs in its own task, so that it finishes even if the browser disconnects.
     let (task_site, form) = (site.clone(), fields.clone());
-    let done = tokio::task::spawn_local(async move {
+    let task = tokio::task::spawn_local(async move {
         let cx = task_site.cx.fresh();
         let _action_guard = task_site.action_lock.lock().await;
-        let done = perform(&cx, action.kind, &form).await;
+        let outcome = perform(&cx, action.kind, &form).await;
         task_site.diagnoses.invalidate();
-        done.map(|done| match cx.dry_run {
+        outcome.map(|done| match cx.dry_run {
             true => results::dry_run_result(&dry_run::requests(&cx.admin)),
             false => done.with_failures(cx.reach.take_unreached()).banner(),
         })
     });
-    let done = done
+    let outcome = task
         .await
         .map_err(|error| Failure::Refused(format!("the command was interrupted: {error}")))?;
-    let result = match done {
+    let result = match outcome {
         Ok(result) => result,
         Err(failure) => return Ok(action.error_page(site, fields, &failure).await),
     };

@@ -75,7 +75,8 @@ fn letters_table<'r>(group: &str, letters: &'r [Letter]) -> Table<'r, Letter> {
     let topic = name::dlq_topic(group);
     Table::of(letters)
         .nowrap("Stored", |letter| {
-            let link = message_url(&topic, &letter.broker, 0, letter.offset);
+            let queue_id = 0;
+            let link = message_url(&topic, &letter.broker, queue_id, letter.offset);
             html! { a href=(link) { (time(letter.stored_ms)) } }
         })
         .text("Topic", |letter| topic_link(&letter.topic))
@@ -136,7 +137,8 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
             &[&[("group", group)], &filter_params[..], &[extra_param]].concat(),
         )
     };
-    // An end time that the user has entered is in `filter_params` already. `page_url` omits an empty parameter.
+    // The bulk buttons select letters up to `now`, unless the user has entered an end time. That time is in
+    // `filter_params` already, so this parameter is then empty, and `page_url` omits it.
     let bulk_end_param = (
         "end",
         if fields.get("end").is_empty() {

@@ -9,6 +9,7 @@ use crate::failure::Failure;
 use crate::output::text;
 use crate::queries::diagnosis::Diagnosis;
 
+/// How long a page waits for a running diagnosis.
 const MAX_REQUEST_WAIT: Duration = Duration::from_secs(1);
 const MAX_AGE_MS: i64 = 60_000;
 /// A diagnosis that has failed is repeated after this time.

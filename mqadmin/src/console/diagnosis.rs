@@ -17,6 +17,7 @@ use crate::queries::diagnosis::{Diagnosis, Finding, Severity, Thresholds, diagno
 
 /// Maximum number of findings of each kind on the page that shows all kinds.
 const MAX_FINDINGS_PER_KIND: usize = 5;
+const RELOAD_AFTER_SECONDS: u32 = 2;
 
 pub(super) async fn refresh_if_stale(site: &Rc<Site>) {
     if site.diagnoses.needs_refresh() {
@@ -32,7 +33,8 @@ fn start_diagnosis(site: &Rc<Site>) {
     site.diagnoses.is_outdated.set(false);
     let site = site.clone();
     spawn_local(async move {
-        let diagnosis = diagnose_cluster(&site.cx.fresh(), None, Thresholds::DEFAULT).await;
+        let only_cluster = None;
+        let diagnosis = diagnose_cluster(&site.cx.fresh(), only_cluster, Thresholds::DEFAULT).await;
         site.diagnoses
             .last
             .replace(Some((text::now_ms(), diagnosis)));
@@ -90,26 +92,28 @@ fn render_kind_section(count: usize, shown: &[&Finding]) -> Markup {
 /// Renders the first few findings of each kind, or all findings of the selected kind.
 fn render_findings(diagnosis: &Diagnosis, fields: &Fields) -> Markup {
     let requested_kind = fields.get("kind");
-    let all = diagnosis.findings.iter();
-    let mut all: Vec<&Finding> = all
+    let mut findings: Vec<&Finding> = diagnosis
+        .findings
+        .iter()
         .filter(|finding| requested_kind.is_empty() || finding.kind == requested_kind)
         .collect();
     let order = |finding: &Finding| (finding.severity, finding.kind);
-    all.sort_by(|a, b| (order(a), &a.reason, &a.subject).cmp(&(order(b), &b.reason, &b.subject)));
+    findings
+        .sort_by(|a, b| (order(a), &a.reason, &a.subject).cmp(&(order(b), &b.reason, &b.subject)));
     if !requested_kind.is_empty() {
-        let (shown, page_links) = paginate(&all, fields, "/diagnosis", &["kind"]);
+        let (shown, page_links) = paginate(&findings, fields, "/diagnosis", &["kind"]);
         return html! {
-            @if all.is_empty() {
+            @if findings.is_empty() {
                 (empty("The last diagnosis has no finding of this kind."))
             } @else {
-                (render_kind_section(all.len(), shown))
+                (render_kind_section(findings.len(), shown))
             }
             (page_links)
             p { a href="/diagnosis" { "Show all findings" } }
         };
     }
     html! {
-        @if all.is_empty() && diagnosis.failures.is_empty() {
+        @if findings.is_empty() && diagnosis.failures.is_empty() {
             (banner("good", "No problems were found.", html! {
                 p {
                     "The diagnosis checked " (count(diagnosis.broker_count as i64, diagnosis.state.noun()))
@@ -118,12 +122,12 @@ fn render_findings(diagnosis: &Diagnosis, fields: &Fields) -> Markup {
             }))
         }
         @for part in &diagnosis.hidden { p.dim { "Not examined with this account: " bdi { (part.subject) } "." } }
-        @for kind in all.chunk_by(|a, b| order(a) == order(b)) {
-            (render_kind_section(kind.len(), kind.get(..MAX_FINDINGS_PER_KIND).unwrap_or(kind)))
-            @if let Some(finding) = kind.get(MAX_FINDINGS_PER_KIND) {
+        @for same_kind in findings.chunk_by(|a, b| order(a) == order(b)) {
+            (render_kind_section(same_kind.len(), same_kind.get(..MAX_FINDINGS_PER_KIND).unwrap_or(same_kind)))
+            @if let Some(finding) = same_kind.get(MAX_FINDINGS_PER_KIND) {
                 p {
                     a href=(page_url("/diagnosis", &[("kind", finding.kind)])) {
-                        "Show all " (number(kind.len() as i64))
+                        "Show all " (number(same_kind.len() as i64))
                     }
                 }
             }
@@ -146,7 +150,10 @@ pub(super) async fn page(site: &Rc<Site>, fields: &Fields) -> Result<Page, Failu
         _ if diagnoses.is_running.get() => {
             let refresh = ("refresh", fields.get("refresh"));
             let kind = ("kind", fields.get("kind"));
-            page.redirect = Some((2, page_url("/diagnosis", &[kind, refresh])));
+            page.redirect = Some((
+                RELOAD_AFTER_SECONDS,
+                page_url("/diagnosis", &[kind, refresh]),
+            ));
             html! {
                 (banner("", "The diagnosis is running.", html! {
                     p { "Checking whether consumers make progress can take ten seconds." }

@@ -17,8 +17,10 @@ use crate::queries::filter_deploy::{
 };
 use crate::queries::overview::{filter_servers, size};
 
+const ATTACHMENTS_PARAM: &str = "attachments";
+const VERSIONS_PARAM: &str = "versions";
 /// The query parameters that hold the page numbers of attachments, versions and running filters.
-const PAGE_PARAMS: [&str; 3] = ["attachments", "versions", "page"];
+const PAGE_PARAMS: [&str; 3] = [ATTACHMENTS_PARAM, VERSIONS_PARAM, "page"];
 
 fn attachments_table(attached: &[Attachment]) -> Table<'_, Attachment> {
     Table::of(attached)
@@ -56,17 +58,17 @@ pub(super) fn group_section(attached: &[Attachment]) -> Markup {
     }
 }
 
-fn deployed_section(all: &ClusterFilters, fields: &Fields) -> Markup {
-    let (attached, versions) = (attachments(all), versions(all));
+fn deployed_section(filters: &ClusterFilters, fields: &Fields) -> Markup {
+    let (attached, versions) = (attachments(filters), versions(filters));
     let (attached, attachment_page_links) = paginate_section(
-        Some(PAGE_PARAMS[0]),
+        Some(ATTACHMENTS_PARAM),
         &attached,
         fields,
         "/filters",
         &PAGE_PARAMS,
     );
     let (versions, version_page_links) = paginate_section(
-        Some(PAGE_PARAMS[1]),
+        Some(VERSIONS_PARAM),
         &versions,
         fields,
         "/filters",
@@ -84,14 +86,14 @@ fn deployed_section(all: &ClusterFilters, fields: &Fields) -> Markup {
         .text("Brokers", |row| row.brokers.join(", "))
         .text("Used by", |row| row.used_by.join(", "));
     html! {
-        h2 id=(PAGE_PARAMS[0]) { "Attached to groups" }
+        h2 id=(ATTACHMENTS_PARAM) { "Attached to groups" }
         @if attached.is_empty() {
             p.empty {
                 "No group has a deployed filter. " code { "mqadmin filter attach" } " attaches a filter to a group."
             }
         } @else { (attachments_table(attached)) }
         (attachment_page_links)
-        h2 id=(PAGE_PARAMS[1]) { "Versions" }
+        h2 id=(VERSIONS_PARAM) { "Versions" }
         @if versions.is_empty() {
             p.empty { "No filter is deployed. " code { "mqadmin filter deploy" } " deploys a module." }
         } @else { (versions_table) }
@@ -113,8 +115,8 @@ fn log_entries(heading: &str, notes: &[FilterNote]) -> Markup {
 /// The page of one attachment. If brokers disagree about it, each variant gets its own section.
 pub(super) async fn attachment_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let (group, topic) = (fields.required("group")?, fields.required("topic")?);
-    let all = site.cx.admin.deployed_filters().await?;
-    let mut found = attachments(&all);
+    let filters = site.cx.admin.deployed_filters().await?;
+    let mut found = attachments(&filters);
     found
         .retain(|row| row.totals.attachment.group == group && row.totals.attachment.topic == topic);
     if found.is_empty() {
@@ -123,7 +125,7 @@ pub(super) async fn attachment_page(site: &Site, fields: &Fields) -> Result<Page
         )));
     }
     for row in &mut found {
-        row.fetch_logs(&site.cx, &all).await?;
+        row.fetch_logs(&site.cx, &filters).await?;
     }
     let table = attachments_table(&found);
     let body = html! {
@@ -136,7 +138,7 @@ pub(super) async fn attachment_page(site: &Site, fields: &Fields) -> Result<Page
     };
     Ok(
         Page::new("/filters", format!("Filter of {group} for {topic}"), body)
-            .notices(broker_error_lines(&all.missed)),
+            .notices(broker_error_lines(&filters.missed)),
     )
 }
 
@@ -181,9 +183,9 @@ pub(super) async fn list_page(site: &Site, fields: &Fields) -> Result<Page, Fail
     }
     let (shown, page_links) = paginate(&running, fields, "/filters", &PAGE_PARAMS);
     let deployed = match cx.admin.deployed_filters().await {
-        Ok(all) => {
-            notices.extend(broker_error_lines(&all.missed));
-            deployed_section(&all, fields)
+        Ok(filters) => {
+            notices.extend(broker_error_lines(&filters.missed));
+            deployed_section(&filters, fields)
         }
         Err(error) => {
             notices

@@ -391,8 +391,8 @@ pub(super) fn find(path: &str) -> Result<&'static Action, Failure> {
 impl Action {
     pub(super) fn command_line(&self, fields: &Fields, name_servers: Option<&str>) -> Vec<String> {
         let mut words: Vec<String> = self.command.iter().map(|word| (*word).to_owned()).collect();
-        let option = name_servers.map(|servers| ["-n".to_owned(), servers.to_owned()]);
-        let mut trailing = Vec::from_iter(option.into_iter().flatten());
+        let name_server_option = name_servers.map(|servers| ["-n".to_owned(), servers.to_owned()]);
+        let mut trailing = Vec::from_iter(name_server_option.into_iter().flatten());
         for field in self.fields {
             let value = fields.verbatim(field.name);
             match field.argument {
@@ -417,7 +417,7 @@ impl Action {
     }
 }
 
-/// The command line of each action, with a value in every field.
+/// The command line of each action, with `true` in every boolean field and an arbitrary number in the others.
 #[cfg(test)]
 pub(crate) fn example_lines() -> impl Iterator<Item = Vec<String>> {
     ACTIONS.iter().map(|action| {

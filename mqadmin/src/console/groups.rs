@@ -48,7 +48,8 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let masters = cx.master_addrs().await?;
     let (mut groups, broker_errors) = lag::read(cx, &masters, Scope::All).await?;
     groups.retain(|group| matches_search(&group.group, fields));
-    let (order, sort_links) = sorting(fields, Order::Lag, "/groups", &["q"])?;
+    let kept_params = ["q"];
+    let (order, sort_links) = sorting(fields, Order::Lag, "/groups", &kept_params)?;
     // The keys for sorting by size, by rate and by lag.
     order.sort(&mut groups, |group| {
         (
@@ -305,12 +306,13 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     let (topics, topic_page_links) = paginate_list("topics", &topics, fields);
     let samples = site.samples.borrow();
     let empty_series = Series::new();
+    let css_class = "";
     let plot_lines = [(
         "lag",
-        "",
+        css_class,
         samples.groups.series(group).unwrap_or(&empty_series),
     )];
-    let dead_total = total(
+    let dead_letter_total = total(
         dead_letter_count,
         all_sets_answered && dead_letter_errors.is_empty(),
     );
@@ -321,9 +323,9 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
             (tile("Members", html! { (members.connection_set.len()) }, None))
             (tile("Dead letters", html! {
                 @if dead_letter_count > 0 {
-                    a href=(dead_letters::url_of(group)) { (dead_total) }
+                    a href=(dead_letters::url_of(group)) { (dead_letter_total) }
                 } @else {
-                    (dead_total)
+                    (dead_letter_total)
                 }
             }, None))
         }

@@ -27,7 +27,7 @@ pub(super) enum Refusal {
     NoAccount,
     /// The request names another account, or has a wrong secret key.
     WrongAccount,
-    /// No broker has answered, so `logins` could not check the visitor's account.
+    /// No broker has answered, so the module `logins` could not check the visitor's account.
     Unverified,
 }
 
@@ -68,7 +68,8 @@ impl Guard {
         let host = single_header(request, "Host").filter(|host| self.is_allowed_host(host));
         let host = host.ok_or(Refusal::ForeignHost)?;
         // Browsers always send `Origin` when they post a form. Other programs send none, and skip this check.
-        if !request.reads() && request.headers("Origin").next().is_some() {
+        let is_read_only = request.reads();
+        if !is_read_only && request.headers("Origin").next().is_some() {
             let origin =
                 single_header(request, "Origin").and_then(|origin| origin.split_once("://"));
             // Also accept the proxy's name as the origin: a proxy may put the console's own address into `Host`, or
@@ -95,10 +96,10 @@ impl Guard {
     /// Whether a `Host` header names this console. The port is ignored, because a tunnel may change it.
     fn is_allowed_host(&self, host: &str) -> bool {
         let name = without_port(host);
-        let bare = name
+        let bare_ipv6 = name
             .strip_prefix('[')
             .and_then(|name| name.strip_suffix(']'));
-        match bare.unwrap_or(name).parse::<IpAddr>() {
+        match bare_ipv6.unwrap_or(name).parse::<IpAddr>() {
             Ok(address) => address.is_loopback() || self.is_exposed,
             Err(_) => {
                 let proxy_name = self.proxy_name.as_deref();
@@ -122,7 +123,7 @@ mod tests {
         }
     }
 
-    fn asked(guard: &Guard, headers: &[(&str, &str)]) -> Result<(), Refusal> {
+    fn check_headers(guard: &Guard, headers: &[(&str, &str)]) -> Result<(), Refusal> {
         let mut request = Request::default();
         for (name, value) in headers {
             request = request.with_header(name, value);
@@ -132,14 +133,18 @@ mod tests {
 
     #[test]
     fn only_requests_for_this_machine_are_answered() {
-        for own in [
+        for local in [
             "127.0.0.1:9877",
             "127.0.0.1",
             "localhost:8000",
             "LOCALHOST",
             "[::1]:9877",
         ] {
-            assert_eq!(asked(&guard(), &[("Host", own)]), Ok(()), "{own}");
+            assert_eq!(
+                check_headers(&guard(), &[("Host", local)]),
+                Ok(()),
+                "{local}"
+            );
         }
         for foreign in [
             "rebound.example:9877",
@@ -151,22 +156,29 @@ mod tests {
             "::",
         ] {
             let refused = Err(Refusal::ForeignHost);
-            assert_eq!(asked(&guard(), &[("Host", foreign)]), refused, "{foreign}");
+            assert_eq!(
+                check_headers(&guard(), &[("Host", foreign)]),
+                refused,
+                "{foreign}"
+            );
         }
-        assert_eq!(asked(&guard(), &[]), Err(Refusal::ForeignHost));
+        assert_eq!(check_headers(&guard(), &[]), Err(Refusal::ForeignHost));
         let two = [("Host", "localhost"), ("Host", "rebound.example")];
-        assert_eq!(asked(&guard(), &two), Err(Refusal::ForeignHost));
+        assert_eq!(check_headers(&guard(), &two), Err(Refusal::ForeignHost));
         let proxied = Guard {
             proxy_name: Some("mq.example".to_owned()),
             ..guard()
         };
-        assert_eq!(asked(&proxied, &[("Host", "mq.example")]), Ok(()));
-        let open = Guard {
+        assert_eq!(check_headers(&proxied, &[("Host", "mq.example")]), Ok(()));
+        let exposed = Guard {
             is_exposed: true,
             ..guard()
         };
-        assert_eq!(asked(&open, &[("Host", "192.0.2.7:9877")]), Ok(()));
-        let rebound = asked(&open, &[("Host", "rebound.example")]);
+        assert_eq!(
+            check_headers(&exposed, &[("Host", "192.0.2.7:9877")]),
+            Ok(())
+        );
+        let rebound = check_headers(&exposed, &[("Host", "rebound.example")]);
         assert_eq!(rebound, Err(Refusal::ForeignHost));
     }
 
@@ -174,7 +186,7 @@ mod tests {
     fn only_pages_of_this_console_can_change_something() {
         let from = |origin| {
             let headers = [("Host", "localhost:9877"), ("Origin", origin)];
-            asked(&guard(), &headers)
+            check_headers(&guard(), &headers)
         };
         assert_eq!(from("http://localhost:9877"), Ok(()));
         assert_eq!(from("https://localhost:9877"), Ok(()));
@@ -189,16 +201,16 @@ mod tests {
             account: Some(Credentials::new("operator", "open:sesame")),
             ..guard()
         };
-        let with = |given: &str| {
+        let sign_in = |given: &str| {
             let headers = [("Host", "localhost"), ("Authorization", given)];
-            asked(&guard, &headers)
+            check_headers(&guard, &headers)
         };
         let basic = |text: &str| format!("Basic {}", STANDARD.encode(text));
         assert_eq!(
-            asked(&guard, &[("Host", "localhost")]),
+            check_headers(&guard, &[("Host", "localhost")]),
             Err(Refusal::NoAccount)
         );
-        assert_eq!(with(&basic("operator:open:sesame")), Ok(()));
+        assert_eq!(sign_in(&basic("operator:open:sesame")), Ok(()));
         for wrong in [
             basic("operator:open"),
             basic("other:open:sesame"),
@@ -206,7 +218,7 @@ mod tests {
             "Basic !".to_owned(),
             "Bearer operator:open:sesame".to_owned(),
         ] {
-            assert_eq!(with(&wrong), Err(Refusal::WrongAccount), "{wrong}");
+            assert_eq!(sign_in(&wrong), Err(Refusal::WrongAccount), "{wrong}");
         }
     }
 }

@@ -17,6 +17,8 @@ use crate::queries::body_text::body_text;
 use crate::queries::locate::{KeyMatches, KeySearch, Located, blocking_text, consumption_text};
 
 const TITLE: &str = "Find a message";
+/// The page belongs to no navigation tab.
+const NO_TAB: &str = "";
 
 pub(super) fn state_cell(state: &GroupState) -> Markup {
     let badge_class = match state.state {
@@ -74,7 +76,6 @@ async fn search(site: &Site, key: &str, fields: &Fields) -> Result<KeyMatches, F
     search.run(&site.cx).await
 }
 
-/// The page belongs to no navigation tab, hence the `""` passed to `Page`.
 pub(super) async fn page(site: &Site, fields: &Fields) -> Page {
     let inputs = [
         input("key", "Key, or the producer's id", "order-17"),
@@ -85,11 +86,11 @@ pub(super) async fn page(site: &Site, fields: &Fields) -> Page {
     let form = search_form("/find", fields, &[], &inputs, html! {});
     let Some(key) = fields.optional("key") else {
         let hint = empty("Enter a key to search topics, timed messages, retries and dead letters.");
-        return Page::new("", TITLE, html! { (form) (hint) });
+        return Page::new(NO_TAB, TITLE, html! { (form) (hint) });
     };
     let found = match search(site, key, fields).await {
         Ok(found) => found,
-        Err(failure) => return Page::failed_form("", &failure, form),
+        Err(failure) => return Page::failed_form(NO_TAB, &failure, form),
     };
     let body = html! {
         (form)
@@ -99,5 +100,5 @@ pub(super) async fn page(site: &Site, fields: &Fields) -> Page {
         }
         @for located in &found.messages { (message_card(located)) }
     };
-    Page::new("", TITLE, body).notices(found.unsearched)
+    Page::new(NO_TAB, TITLE, body).notices(found.unsearched)
 }

@@ -63,7 +63,8 @@ impl Logins {
 
         let mut cache = self.cache.borrow_mut();
         let position = cache.iter().position(|login| login.matches(credentials));
-        let login = match (verdict, position.and_then(|at| cache.remove(at))) {
+        let cached_login = position.and_then(|at| cache.remove(at));
+        let login = match (verdict, cached_login) {
             // An account that was verified earlier stays signed in while the brokers are unreachable: that is when the
             // console is needed most.
             (Ok(()) | Err(Refusal::Unverified), Some(login)) => login,

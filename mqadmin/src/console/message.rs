@@ -87,7 +87,8 @@ fn view_names(view: View) -> [&'static str; 3] {
 /// A file name for the body, and all its bytes.
 pub(super) async fn download(site: &Site, fields: &Fields) -> Result<(String, Vec<u8>), Failure> {
     let message = find(&site.cx, fields).await?;
-    let [.., extension] = view_names(View::all_for(message.body())[0]);
+    let best_view = View::all_for(message.body())[0];
+    let [.., extension] = view_names(best_view);
     // Name the file after the offset id, because the producer's id may contain any characters.
     let name = format!(
         "{}-{}.{extension}",
@@ -100,9 +101,10 @@ pub(super) async fn download(site: &Site, fields: &Fields) -> Result<(String, Ve
 fn body_section(message: &Delivery, fields: &Fields) -> Markup {
     let bytes = message.body();
     let views = View::all_for(bytes);
-    let requested = views
-        .iter()
-        .find(|view| view_names(**view)[0] == fields.get("view"));
+    let requested = views.iter().find(|view| {
+        let [url_name, ..] = view_names(**view);
+        url_name == fields.get("view")
+    });
     let view = *requested.unwrap_or(&views[0]);
     let max_bytes = if view == View::Hex {
         MAX_HEX_BYTES
@@ -164,12 +166,12 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     let record = message.record();
     let topic = record.topic();
     let dlq_group = name::group_of_dlq_topic(topic);
-    let target_and_due_ms = (topic == name::TIMER_TOPIC).then(|| {
+    let real_topic_and_due_ms = (topic == name::TIMER_TOPIC).then(|| {
         message
             .property(property::REAL_TOPIC)
             .zip(stored_due_ms(message.properties()))
     });
-    let target_and_due_ms = target_and_due_ms.flatten();
+    let real_topic_and_due_ms = real_topic_and_due_ms.flatten();
     let groups = match dlq_group {
         Some(_) => Ok(Vec::new()),
         None => site.cx.admin.groups_of_topic(topic).await,
@@ -201,7 +203,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         ("Broker's id", html! { (message.offset_id()) }),
         (
             "Topic",
-            topic_link(target_and_due_ms.map_or(topic, |(target, _)| target)),
+            topic_link(real_topic_and_due_ms.map_or(topic, |(real_topic, _)| real_topic)),
         ),
         (
             "Queue",
@@ -238,10 +240,10 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         (body_section(&message, fields))
         h2 { "Details" }
         (definition_list(details))
-        @if let Some((target, due_ms)) = target_and_due_ms {
+        @if let Some((real_topic, due_ms)) = real_topic_and_due_ms {
             p {
                 "This is the record of a timed message for " (text::time(due_ms)) ". "
-                a href=(page_url("/timers", &[("topic", target), ("key", &message.id())])) {
+                a href=(page_url("/timers", &[("topic", real_topic), ("key", &message.id())])) {
                     "See whether it still waits"
                 }
             }

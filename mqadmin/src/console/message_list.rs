@@ -30,8 +30,8 @@ pub(super) fn link(message: &Delivery) -> String {
         let id = message.offset_id();
         return page_url("/message", &[("topic", record.topic()), ("id", &id)]);
     }
-    let (id, offset) = (record.queue_id(), message.queue_offset());
-    message_url(record.topic(), &queue.broker_name, id, offset)
+    let (queue_id, offset) = (record.queue_id(), message.queue_offset());
+    message_url(record.topic(), &queue.broker_name, queue_id, offset)
 }
 
 pub(super) fn preview(body: &str) -> String {

@@ -72,7 +72,8 @@ async fn search_by_key_or_id(
             .is_none_or(|cursor| row.sort_key > *cursor)
     });
     rows.sort_by(|(a, _), (b, _)| a.sort_key.cmp(&b.sort_key));
-    let mut matching_indexes = (0..rows.len()).filter(|at| rows[*at].1);
+    let is_match_at = |index: &usize| rows[*index].1;
+    let mut matching_indexes = (0..rows.len()).filter(is_match_at);
     let next_page_start = matching_indexes.nth(MESSAGES_PER_PAGE);
     let has_more = messages.len() >= MAX_LOOKUP_RESULTS || next_page_start.is_some();
     // Each lookup goes back from the cursor's time, but the brokers' key index stores times only to the second. If one
@@ -185,6 +186,7 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     };
     let mut page = Page::new(tab, title, body).notices(found.notices);
     // A long scan is split over several requests. The browser is redirected to the next step at once.
-    page.redirect = found.continue_url.map(|next| (0, next));
+    let delay_seconds = 0;
+    page.redirect = found.continue_url.map(|next| (delay_seconds, next));
     Ok(page)
 }

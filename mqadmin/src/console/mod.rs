@@ -147,11 +147,8 @@ fn build_guard(cx: &Context, args: &ConsoleArgs) -> Result<Guard, Failure> {
 
 async fn run(cx: &Context, args: &ConsoleArgs) -> Outcome {
     let (guard, interval) = (build_guard(cx, args)?, Duration::from_secs(args.interval));
-    let listener = listen(
-        args.host,
-        args.port.unwrap_or(DEFAULT_PORT),
-        args.port.is_none(),
-    )?;
+    let allow_any_port = args.port.is_none();
+    let listener = listen(args.host, args.port.unwrap_or(DEFAULT_PORT), allow_any_port)?;
     let acceptor = build_acceptor(&TlsKeys::from_args(&cx.common)?)?;
     let address = base_url(&listener, &acceptor)?;
     let mut line = format!("The console is at {address}");
@@ -187,7 +184,13 @@ impl Console {
         port: u16,
         tls: Vec<(String, String)>,
     ) -> Result<Self, String> {
-        Self::start_on(name_servers, (Ipv4Addr::LOCALHOST, port).into(), tls, false)
+        let needs_login = false;
+        Self::start_on(
+            name_servers,
+            (Ipv4Addr::LOCALHOST, port).into(),
+            tls,
+            needs_login,
+        )
     }
 
     /// As [`start_with`](Self::start_with), for a cluster with access control. Unless the console finds an account of
@@ -200,10 +203,16 @@ impl Console {
         port: u16,
         tls: Vec<(String, String)>,
     ) -> Result<Self, String> {
-        Self::start_on(name_servers, (Ipv4Addr::LOCALHOST, port).into(), tls, true)
+        let needs_login = true;
+        Self::start_on(
+            name_servers,
+            (Ipv4Addr::LOCALHOST, port).into(),
+            tls,
+            needs_login,
+        )
     }
 
-    /// Falls back to a free port if `bind` fails, and returns once the console's thread has created its client. With
+    /// Takes a free port if it cannot listen on `bind`. Returns once the console's thread has created its client. With
     /// `needs_login`, visitors sign in with their own accounts unless the console has one.
     pub(crate) fn start_on(
         name_servers: &str,
@@ -213,7 +222,8 @@ impl Console {
     ) -> Result<Self, String> {
         let tls = TlsKeys(tls.into_iter().collect());
         let describe = |failure: Failure| failure.describe();
-        let listener = listen(bind.ip(), bind.port(), true).map_err(describe)?;
+        let allow_any_port = true;
+        let listener = listen(bind.ip(), bind.port(), allow_any_port).map_err(describe)?;
         let acceptor = build_acceptor(&tls).map_err(describe)?;
         let address = base_url(&listener, &acceptor).map_err(describe)?;
         let name_servers = name_servers.to_owned();

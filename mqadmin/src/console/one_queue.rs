@@ -64,9 +64,8 @@ pub(super) async fn requested_offset_change<'f>(
         position.plan_move(fields.parse("from", integer)?, fields.parse("to", integer)?)?
     } else {
         let offset = fields.parse("offset", integer)?;
-        position
-            .plan_skip(cx, offset, kind == Kind::DeadLetterOne)
-            .await?
+        let makes_dead_letter = kind == Kind::DeadLetterOne;
+        position.plan_skip(cx, offset, makes_dead_letter).await?
     };
     Ok((position, change))
 }

@@ -120,7 +120,7 @@ impl Page {
             .collect();
         self.notices.sort();
         self.notices.dedup();
-        let more = self.notices.len().saturating_sub(MAX_NOTICES);
+        let omitted_notices = self.notices.len().saturating_sub(MAX_NOTICES);
         html! {
             (DOCTYPE)
             html lang="en" {
@@ -151,13 +151,13 @@ impl Page {
                     main #content tabindex="-1" {
                         div.title {
                             h1 { (self.title) }
-                            @if let Some((what, address)) = &self.refresh { a href=(address) { (what) } }
+                            @if let Some((label, url)) = &self.refresh { a href=(url) { (label) } }
                         }
                         @if !self.notices.is_empty() {
                             ul.problem role="status" {
                                 li { b { "This page may be incomplete." } }
                                 @for notice in self.notices.iter().take(MAX_NOTICES) { li { (sentence(notice)) } }
-                                @if more > 0 { li { "And " (more) " more." } }
+                                @if omitted_notices > 0 { li { "And " (omitted_notices) " more." } }
                             }
                         }
                         (self.body)
@@ -280,8 +280,8 @@ pub(super) fn group_link(group: &str) -> Markup {
     html! { a href=(page_url("/group", &[("name", group)])) { (group) } }
 }
 
-pub(super) fn time(ms: i64) -> Markup {
-    html! { @if ms > 0 { (text::time_or_na(ms)) } @else { "–" } }
+pub(super) fn time(timestamp_ms: i64) -> Markup {
+    html! { @if timestamp_ms > 0 { (text::time_or_na(timestamp_ms)) } @else { "–" } }
 }
 
 /// `kind` is the CSS class of the colour: `good`, `warn`, `bad` or empty.
@@ -289,8 +289,8 @@ pub(super) fn badge(kind: &str, word: &str) -> Markup {
     html! { span class=(format!("badge {kind}")) { (word) } }
 }
 
-pub(super) fn age(ms: i64) -> String {
-    match text::now_ms().saturating_sub(ms) / 1000 {
+pub(super) fn age(timestamp_ms: i64) -> String {
+    match text::now_ms().saturating_sub(timestamp_ms) / 1000 {
         ..=0 => "just now".to_owned(),
         seconds @ 1..120 => format!("{seconds}\u{a0}s ago"),
         seconds @ 120..7200 => format!("{}\u{a0}min ago", seconds / 60),
@@ -416,6 +416,7 @@ impl<'r, T> Table<'r, T> {
         })
     }
 
+    /// The heading and the cell of each column, for the row with the index `at`.
     pub(super) fn row(&self, at: usize) -> impl Iterator<Item = (&'static str, Markup)> {
         let columns = self.columns.iter();
         columns.map(move |column| (column.heading, column.cells[at].clone()))
@@ -470,19 +471,19 @@ pub(super) fn paginate_section<'l, T>(
     path: &str,
     kept_params: &[&str],
 ) -> (&'l [T], Markup) {
-    let name = heading.unwrap_or("page");
+    let page_param = heading.unwrap_or("page");
     let fragment = heading.map_or_else(String::new, |id| format!("#{id}"));
     let pages = all.len().div_ceil(ROWS_PER_PAGE).max(1);
     let requested = fields
-        .number(name)
+        .number(page_param)
         .and_then(|page| usize::try_from(page).ok());
     let page = requested.unwrap_or(1).clamp(1, pages);
     let rows = all.chunks(ROWS_PER_PAGE).nth(page - 1).unwrap_or_default();
     let link = |page: usize| {
         let page = page.to_string();
-        let others = kept_params.iter().filter(|other| **other != name);
+        let others = kept_params.iter().filter(|other| **other != page_param);
         let mut params: Vec<(&str, &str)> = others.map(|name| (*name, fields.get(name))).collect();
-        params.push((name, &page));
+        params.push((page_param, &page));
         page_url(path, &params) + &fragment
     };
     let links = html! {
@@ -560,15 +561,16 @@ mod tests {
     #[test]
     fn a_long_list_has_pages_and_wrong_page_numbers_are_corrected() {
         let all: Vec<usize> = (0..120).collect();
-        let of = |query: &str| {
+        let page_for = |query: &str| {
             let fields = Fields::read(query.as_bytes());
             let (rows, links) = paginate(&all, &fields, "/topics", &["q"]);
             (rows.first().copied(), rows.len(), links.into_string())
         };
-        let (first, rows, links) = of("page=2&q=a%26b");
-        assert_eq!((first, rows), (Some(50), 50));
+        let (first_row, row_count, links) = page_for("page=2&q=a%26b");
+        assert_eq!((first_row, row_count), (Some(50), 50));
         assert!(links.contains("/topics?q=a%26b&amp;page=3"), "{links}");
-        assert_eq!(of("page=99").0, Some(100));
-        assert_eq!(of("page=-1").0, Some(0));
+        let first_row_for = |query: &str| page_for(query).0;
+        assert_eq!(first_row_for("page=99"), Some(100));
+        assert_eq!(first_row_for("page=-1"), Some(0));
     }
 }

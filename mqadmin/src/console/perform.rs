@@ -78,6 +78,7 @@ async fn edit_topic(cx: &Context, fields: &Fields) -> Result<ActionResult, Failu
         name,
         read_queues: fields.parse_optional("readQueueNums", parse_queue_count)?,
         write_queues: fields.parse_optional("writeQueueNums", parse_queue_count)?,
+        // 2 is write, 4 is read, and 6 is both.
         perm: fields
             .parse_optional("perm", |text| choice(text, &[("2", 2), ("4", 4), ("6", 6)]))?,
         patch: true,

@@ -37,18 +37,18 @@ fn axis_max(highest: f64) -> f64 {
 /// The longest interval, in ms, across which two samples are joined by a line: three times the median interval. A
 /// longer one means that the console was not running.
 fn max_connected_interval_ms(times: &VecDeque<i64>) -> i64 {
-    let mut steps: Vec<i64> = times
+    let mut intervals: Vec<i64> = times
         .iter()
         .zip(times.iter().skip(1))
         .map(|(a, b)| b - a)
         .collect();
     // Ignore the first interval: the console takes its second sample early.
-    if steps.len() > 1 {
-        steps.remove(0);
+    if intervals.len() > 1 {
+        intervals.remove(0);
     }
-    steps.sort_unstable();
-    let median = steps
-        .get(steps.len().saturating_sub(1) / 2)
+    intervals.sort_unstable();
+    let median = intervals
+        .get(intervals.len().saturating_sub(1) / 2)
         .copied()
         .unwrap_or(0);
     median.saturating_mul(3)
@@ -62,14 +62,14 @@ fn segments(times: &VecDeque<i64>, values: &Series) -> Vec<Segment> {
         return Vec::new();
     };
     let span = (last - first).max(1) as f64;
-    let max_step = max_connected_interval_ms(times);
+    let max_interval_ms = max_connected_interval_ms(times);
     let mut segments: Vec<Segment> = Vec::new();
     let mut previous_time = None;
     for (time, value) in times.iter().zip(values) {
         if let Some(value) = value {
             let point = ((time - first) as f64 / span * WIDTH, *value);
-            let is_joined =
-                previous_time.is_some_and(|previous_time: i64| time - previous_time <= max_step);
+            let is_joined = previous_time
+                .is_some_and(|previous_time: i64| time - previous_time <= max_interval_ms);
             match segments.last_mut() {
                 Some(segment) if is_joined => segment.push(point),
                 _ => segments.push(vec![point]),
@@ -100,18 +100,18 @@ fn svg_path_data(segments: &[Segment], axis_top: f64) -> String {
 /// The ranges of the time axis without samples. All lines of a plot are sampled together, so only the first is checked.
 fn gaps(times: &VecDeque<i64>, lines: &[Line<'_>]) -> Vec<Range<f64>> {
     let mut gaps = Vec::new();
-    let mut start = 0.0;
+    let mut gap_start = 0.0;
     for segment in lines
         .iter()
         .take(1)
         .flat_map(|(.., values)| segments(times, values))
     {
-        if let (Some((first, _)), Some((last, _))) = (segment.first(), segment.last()) {
-            gaps.push(start..*first);
-            start = *last;
+        if let (Some((first_x, _)), Some((last_x, _))) = (segment.first(), segment.last()) {
+            gaps.push(gap_start..*first_x);
+            gap_start = *last_x;
         }
     }
-    gaps.push(start..WIDTH);
+    gaps.push(gap_start..WIDTH);
     gaps.retain(|gap| !gap.is_empty());
     gaps
 }
@@ -251,11 +251,11 @@ mod tests {
         assert_eq!(sparkline(&times, Some(&values), number).into_string(), "");
         times.push_back(6);
         values.push_back(Some(1234.0));
-        let both = plot("Behind", &times, &[("Behind", "", &values)]).into_string();
-        assert!(both.contains("peak 1,234"), "{both}");
+        let page = plot("Behind", &times, &[("Behind", "", &values)]).into_string();
+        assert!(page.contains("peak 1,234"), "{page}");
         assert!(
-            both.contains("<span>2,000</span><span>1,000</span><span>0</span>"),
-            "{both}"
+            page.contains("<span>2,000</span><span>1,000</span><span>0</span>"),
+            "{page}"
         );
     }
 

@@ -8,7 +8,8 @@ use crate::failure::Failure;
 use crate::queries::quotas::{Quota, quotas_at, totals_note};
 
 pub(super) async fn list(site: &Site, query: &Fields) -> Result<Page, Failure> {
-    let brokers = site.cx.list_brokers(None).await?;
+    let any_cluster = None;
+    let brokers = site.cx.list_brokers(any_cluster).await?;
     let addrs: Vec<String> = brokers.iter().map(|broker| broker.addr.clone()).collect();
     let (quotas, broker_errors) = quotas_at(&site.cx, &addrs, &brokers).await?;
     let (page_rows, page_links) = paginate(&quotas, query, "/quotas", &[]);

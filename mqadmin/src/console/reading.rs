@@ -1,6 +1,8 @@
 //! Takes a snapshot of the stats of all brokers and the lag of all consumer groups. The web console takes one for its
-//! home page, and periodically for its plots. Each snapshot also updates the roster.
+//! home page, and periodically for its plots. Each snapshot also updates the *roster*, the list of the servers that the
+//! console has seen.
 
+use minimq_protocol::internal::MASTER_ID;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,11 +36,11 @@ impl StatsSnapshot {
             .collect();
         update_roster(cx, roster).await?;
         let sets_without_master = roster.borrow().sets_without_master(&addresses);
-        // Record the filter servers only while some master (broker id 0) is healthy. During an outage, name servers may
-        // withhold the topic routes that list the filter servers, which would then seem missing.
+        // Record the filter servers only while some master is healthy. During an outage, name servers may withhold the
+        // topic routes that list the filter servers, which would then seem missing.
         if brokers
             .iter()
-            .any(|broker| broker.address.id == 0 && broker.state.is_healthy())
+            .any(|broker| broker.address.id == MASTER_ID && broker.state.is_healthy())
             && let Ok(found) = cx.admin.filter_servers().await
         {
             let addrs = found.into_values().flatten();
@@ -58,7 +60,9 @@ impl StatsSnapshot {
     }
 
     fn masters(&self) -> impl Iterator<Item = &BrokerState> {
-        self.brokers.iter().filter(|broker| broker.address.id == 0)
+        self.brokers
+            .iter()
+            .filter(|broker| broker.address.id == MASTER_ID)
     }
 
     pub(super) fn master_stats(&self) -> impl Iterator<Item = (&str, &StatsTable)> {
@@ -105,7 +109,7 @@ pub(super) async fn update_roster(
 fn reachable_masters(brokers: &[BrokerState]) -> Vec<String> {
     brokers
         .iter()
-        .filter(|broker| broker.address.id == 0 && !broker.state.is_unreachable())
+        .filter(|broker| broker.address.id == MASTER_ID && !broker.state.is_unreachable())
         .map(|broker| broker.address.addr.clone())
         .collect()
 }

@@ -20,23 +20,25 @@ fn slave_status(node: &Node) -> Option<&HaClientRuntimeInfo> {
 
 fn state_cell(set: &BrokerSet, node: &Node) -> Markup {
     if node.broker.stats.is_err() {
-        return badge("bad", node.health().0);
+        let (label, _colour) = node.health();
+        return badge("bad", label);
     }
     let info = node.replication.as_ref();
     if let Some(problem) = info.and_then(|info| info.trouble.as_ref()) {
-        let word = if node.is_master() {
+        let label = if node.is_master() {
             "slaves cannot connect"
         } else {
             "does not copy"
         };
-        return html! { (badge("bad", word)) br; (problem) };
+        return html! { (badge("bad", label)) br; (problem) };
     }
     if node.is_master() {
         // Without a replication report, assume that the set's other running brokers are connected. Having no slave is
         // fine for a broker that is configured to run alone (`IS_LONE_NODE`).
-        return match info.map_or(set.running_count() - 1, |info| {
+        let connected_slaves = info.map_or(set.running_count() - 1, |info| {
             info.ha_connection_info.len()
-        }) {
+        });
+        return match connected_slaves {
             0 if node.has_stat(IS_LONE_NODE) => badge("good", "OK"),
             0 => badge("warn", "no slave"),
             slaves => {
@@ -45,10 +47,8 @@ fn state_cell(set: &BrokerSet, node: &Node) -> Markup {
         };
     }
     // A slave keeps up if it lags by no more bytes than it copies in one second.
-    match (
-        node.broker.lag_bytes,
-        slave_status(node).map_or(0, |info| info.transferred_byte_in_second),
-    ) {
+    let bytes_per_second = slave_status(node).map_or(0, |info| info.transferred_byte_in_second);
+    match (node.broker.lag_bytes, bytes_per_second) {
         (None, _) if set.master().is_some() => badge("warn", "unknown"),
         (None, _) => badge("warn", "master not reachable"),
         (Some(0), _) => badge("good", "up to date"),
@@ -91,13 +91,8 @@ fn set_table(set: &BrokerSet, layout: Layout, samples: &Samples) -> impl Render 
 
 /// A sentence on whether sends wait for slaves. `None` unless a master and at least one slave are running.
 fn durability_text(set: &BrokerSet) -> Option<&'static str> {
-    match set
-        .master()
-        .filter(|_| set.running_count() > 1)?
-        .config
-        .get("brokerRole")?
-        .as_str()
-    {
+    let master = set.master().filter(|_| set.running_count() > 1)?;
+    match master.config.get("brokerRole")?.as_str() {
         "SYNC_MASTER" => Some("A send is answered when all slaves in sync have the message."),
         _ => Some(
             "Sends do not wait for slaves. If the master's disk is lost, so are the messages that the slaves lack.",

@@ -35,8 +35,8 @@ impl ActionResult {
         self
     }
 
-    pub(super) fn with_failures(mut self, parts: impl IntoIterator<Item = String>) -> Self {
-        self.failures.extend(parts);
+    pub(super) fn with_failures(mut self, failures: impl IntoIterator<Item = String>) -> Self {
+        self.failures.extend(failures);
         self
     }
 
@@ -61,7 +61,7 @@ impl ActionResult {
                 None => {}
             }
             @for warning in &self.warnings { p { b { "Note: " } (sentence(warning)) } }
-            @if !self.failures.is_empty() { ul { @for part in &self.failures { li { (sentence(part)) } } } }
+            @if !self.failures.is_empty() { ul { @for failure in &self.failures { li { (sentence(failure)) } } } }
         };
         if self.failures.is_empty() {
             banner("good", "Done.", details)

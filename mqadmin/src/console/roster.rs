@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::body::ClusterInfo;
+use minimq_protocol::internal::MASTER_ID;
 
 use crate::connection::context::BrokerAddress;
 use crate::queries::cluster::ClusterState;
@@ -101,9 +102,10 @@ impl Roster {
         all.map(|((pool, addr), since_ms)| (pool, addr.as_str(), *since_ms))
     }
 
+    /// Adds the missing brokers to `state`, and removes the dismissed sets that have no broker.
     pub(super) fn merge_into(&self, state: &mut ClusterState) {
         for set in &mut state.sets {
-            // `state` already has the missing brokers of a set of nodes, or of an elected set.
+            // `state` already has the missing brokers of a set of nodes (`peer`), or of an elected set (`membership`).
             if set
                 .nodes
                 .iter()
@@ -143,7 +145,7 @@ impl Roster {
                 sets.insert(name.clone());
             }
         }
-        for master in brokers.iter().filter(|address| address.id == 0) {
+        for master in brokers.iter().filter(|address| address.id == MASTER_ID) {
             sets.remove(&master.broker_name);
         }
         sets
@@ -194,6 +196,7 @@ mod tests {
             ["b".to_owned()].into()
         );
 
+        // The filter server f1 stops at time 4. At time 5, b1 returns, and the newcomer a3 replaces a1.
         roster.record_filter_servers(std::iter::empty(), 4);
         roster.record_brokers(
             &[

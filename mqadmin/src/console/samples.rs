@@ -179,10 +179,10 @@ impl Samples {
         ] {
             // A rate needs two samples, so the first sample has none. Give it the rate of the second, so that a plot
             // does not begin with a gap.
-            if let Some(start @ None) = series.back_mut()
+            if let Some(first_rate @ None) = series.back_mut()
                 && previous_samples == 1
             {
-                *start = rate;
+                *first_rate = rate;
             }
             push_bounded(series, rate);
         }
@@ -235,6 +235,7 @@ mod tests {
                 ..Sample::empty(time_ms)
             });
         }
+        // No master answers.
         samples.add(Sample::empty(150_000));
         samples.add(Sample::empty(180_000));
         assert_eq!(

@@ -26,6 +26,7 @@ const MAX_QUEUES: usize = 1024;
 /// The live tail examines at most `TAIL_LIMIT` messages every `TAIL_INTERVAL_S` seconds.
 const TAIL_LIMIT: i64 = 10_000;
 const TAIL_INTERVAL_S: u32 = 2;
+/// How many of the newest messages a topic's page shows.
 const NEWEST_COUNT: usize = 5;
 /// The query fields that select messages, other than by time.
 const FILTER_PARAMS: [&str; 7] = ["topic", "broker", "queue", "tag", "sql", "where", "text"];
@@ -77,7 +78,7 @@ async fn scan_step(
         resume: fields.get("resume"),
     };
     let begin = Instant::now();
-    let should_continue = |_, _| begin.elapsed() < STEP_TIME;
+    let should_continue = |_examined, _total| begin.elapsed() < STEP_TIME;
     let mut found = search
         .run(
             &site.cx,
@@ -191,22 +192,22 @@ pub(super) async fn tail(site: &Site, fields: &Fields) -> Result<Page, Failure> 
         Err(failure) if failure.kind() != FailureKind::Usage => (None, vec![failure.describe()]),
         Err(failure) => return Err(failure),
     };
-    let condition = |label: &str, name: &str| -> Markup {
+    let filter_text = |label: &str, name: &str| -> Markup {
         let value = fields.verbatim(name);
         html! { @if !value.is_empty() { ", " (label) " " code { (value) } } }
     };
     let body = html! {
         p {
-            "Topic " (topic_link(topic)) (condition("broker", "broker")) (condition("queue", "queue"))
-            (condition("tag", "tag")) (condition("where", "sql")) (condition("where", "where"))
-            (condition("body with", "text"))
+            "Topic " (topic_link(topic)) (filter_text("broker", "broker")) (filter_text("queue", "queue"))
+            (filter_text("tag", "tag")) (filter_text("where", "sql")) (filter_text("where", "where"))
+            (filter_text("body with", "text"))
         }
         div.actions {
             a.button href=(url_with_filters("/messages", fields, &[])) { "Pause" }
             span.dim { "The newest " (MESSAGES_PER_PAGE) " messages, every " (TAIL_INTERVAL_S) " s." }
         }
-        @if let Some((lines, stop)) = &found {
-            @if lines.is_empty() { (empty("No message yet.")) } @else { (table_of(lines)) }
+        @if let Some((rows, stop)) = &found {
+            @if rows.is_empty() { (empty("No message yet.")) } @else { (table_of(rows)) }
             @if *stop == Some(Stop::Limit) {
                 p.dim { "Only the newest messages are searched, at most " (number(TAIL_LIMIT)) "." }
             }

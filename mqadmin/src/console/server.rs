@@ -79,7 +79,7 @@ async fn authorize(
 ) -> Result<Rc<Site>, Refusal> {
     guard.check(request)?;
     match accounts {
-        Accounts::Own(own) => Ok(own.site.clone()),
+        Accounts::Own(shared) => Ok(shared.site.clone()),
         Accounts::PerVisitor(logins) => logins.site_of(&basic_credentials(request)?).await,
     }
 }
@@ -90,17 +90,19 @@ async fn answer(site: &Rc<Site>, request: Request) -> Reply {
         return secure_response("200 OK", "text/css; charset=utf-8", style).into();
     }
     let fields = Fields::read(request.query.as_bytes());
-    let is_get = matches!(&*request.method, "GET" | "HEAD");
+    let is_get_or_head = matches!(&*request.method, "GET" | "HEAD");
     let page = match request.method.as_str() {
-        _ if is_get && request.path == "/body" => match message::download(site, &fields).await {
-            Ok((name, bytes)) => {
-                // Whatever the body is, a browser must not show or run it as a page of the console.
-                let head = secure_response("200 OK", "application/octet-stream", "");
-                return Reply::file(head, &name, bytes);
+        _ if is_get_or_head && request.path == "/body" => {
+            match message::download(site, &fields).await {
+                Ok((name, bytes)) => {
+                    // Whatever the body is, a browser must not show or run it as a page of the console.
+                    let head = secure_response("200 OK", "application/octet-stream", "");
+                    return Reply::file(head, &name, bytes);
+                }
+                Err(failure) => Err(failure),
             }
-            Err(failure) => Err(failure),
-        },
-        _ if is_get => route_get(site, &request.path, &fields).await,
+        }
+        _ if is_get_or_head => route_get(site, &request.path, &fields).await,
         "POST" if request.path == overview::FORGET_SERVERS_PATH => {
             overview::forget_missing(site, &Fields::read(&request.body))
         }
@@ -117,7 +119,7 @@ async fn answer(site: &Rc<Site>, request: Request) -> Reply {
     };
     // Offer automatic refreshes, except on forms, which would lose their input, and on the live tail, which refreshes
     // itself.
-    if is_get && !is_form(&request.path) && request.path != "/tail" {
+    if is_get_or_head && !is_form(&request.path) && request.path != "/tail" {
         page = page.with_refresh_link(&request.path, &fields);
     }
     let status = page.status;

@@ -123,7 +123,8 @@ impl Change {
                 "{noun} {name} belongs to the brokers; the console changes only your own {noun}s"
             )));
         }
-        addresses.retain(|address| address.id == 0);
+        let is_master = |address: &BrokerAddress| address.id == 0;
+        addresses.retain(is_master);
         let answers = cx.map_concurrently(&addresses, async |address| {
             Ok::<_, Failure>(if noun == "topic" {
                 let topic = cx.admin.topic_config(&address.addr, name).await?;
@@ -299,7 +300,8 @@ impl Change {
 fn leaves_unread_queues(master: &MasterSettings, fields: &Fields) -> bool {
     let old = |key: &str| master.values[key].as_i64().unwrap_or(0);
     let new = |key: &str| fields.number(key).unwrap_or(old(key));
-    new("readQueueNums") < new("writeQueueNums").max(old("readQueueNums"))
+    let queues_in_use = new("writeQueueNums").max(old("readQueueNums"));
+    new("readQueueNums") < queues_in_use
 }
 
 async fn count_messages(

@@ -114,13 +114,14 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     let names = [topic.to_owned()];
     let (summaries, summary_notices) = ranking::topics(cx, &names, Order::Name, MAX_WAIT).await;
     notices.extend(summary_notices);
-    let (newest, message_notices) = newest(site, topic, stats.offset_table.len()).await;
+    let queue_count = stats.offset_table.len();
+    let (newest_table, message_notices) = newest(site, topic, queue_count).await;
     notices.extend(message_notices);
     let brokers = cx.list_brokers(None).await?;
     let queues: Vec<_> = stats.offset_table.iter().collect();
     let (queues, queues_pager) =
         paginate_section(Some("queues"), &queues, fields, "/topic", &kept_params);
-    let queues = Table::of(queues)
+    let queues_table = Table::of(queues)
         .text("Queue", |(queue, _)| {
             let id = queue.queue_id.to_string();
             let params = [
@@ -152,7 +153,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
             }
         }
         h2 #newest { "Newest messages" }
-        (newest)
+        (newest_table)
         h2 #groups { "Consumer groups" }
         @if !groups.is_empty() {
             (lags)
@@ -168,7 +169,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         }
         (retention)
         h2 #queues { "Queues" }
-        (queues)
+        (queues_table)
         (queues_pager)
     };
     Ok(Page::new("/topics", format!("Topic {topic}"), body).notices(notices))

@@ -80,5 +80,6 @@ pub(super) async fn page(site: &Site, query: &Fields) -> Result<Page, Failure> {
         } @else { (table) }
         (page_links)
     };
-    Ok(Page::new("/topics", "Trace of a message", body))
+    let tab = "/topics";
+    Ok(Page::new(tab, "Trace of a message", body))
 }

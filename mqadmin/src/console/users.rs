@@ -84,8 +84,12 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let cx = &site.cx;
     let masters = cx.master_addrs().await?;
     let answers = cx.fan_out(&masters, async |addr| {
-        let users = cx.admin.users(addr, None).await?;
-        Ok(with_policies(users, cx.admin.acls(addr, None, None).await?))
+        let no_filter = None;
+        let users = cx.admin.users(addr, no_filter).await?;
+        Ok(with_policies(
+            users,
+            cx.admin.acls(addr, no_filter, no_filter).await?,
+        ))
     });
     let (answers, broker_errors) = match answers.await {
         Err(Failure::Client(error))
@@ -100,8 +104,9 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let mut rows = merge_answers(answers);
     rows.retain(|row| matches_search(&row.user.name, fields));
     let user_count = rows.chunk_by(|a, b| a.user.name == b.user.name).count();
-    let (shown, pages) = paginate(&rows, fields, "/users", &["q"]);
-    let table = Table::of(shown)
+    let search_param = "q";
+    let (page_rows, page_links) = paginate(&rows, fields, "/users", &[search_param]);
+    let table = Table::of(page_rows)
         .text("User", |row| &row.user.name)
         .text("Status", |row| {
             html! {
@@ -113,8 +118,8 @@ pub(super) async fn list(site: &Site, fields: &Fields) -> Result<Page, Failure> 
     let body = html! {
         (name_search("/users", fields, "User name", html! {}))
         p { (count(user_count as i64, "user")) }
-        @if shown.is_empty() { (empty("No user found.")) } @else { (table) }
-        (pages)
+        @if page_rows.is_empty() { (empty("No user found.")) } @else { (table) }
+        (page_links)
         p.dim {
             "Change users with " code { "mqadmin user create" } ", " code { "grant" } " and " code { "revoke" } "."
         }

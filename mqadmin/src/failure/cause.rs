@@ -10,6 +10,7 @@ use minimq_protocol::code::response::{NO_PERMISSION, SYSTEM_ERROR};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
     ConnectionClosed,
+    /// A connection has failed because of a TLS certificate.
     Certificate,
     /// An address leads to a broker of another cluster.
     WrongBroker,

@@ -39,10 +39,11 @@ pub(crate) async fn handle(
     let dead_letters = DeadLetters::fetch(cx, group).await?;
     let (progress, mut count, mut failures) = (dead_letters.progress_bar(), 0, Vec::new());
     for dlq in &dead_letters.queues {
-        let done = handle_queue(cx, dlq, (group, selection, action), &progress, &mut count);
-        failures.extend(done.await.err().map(|failure| (&dlq.addr, failure)));
+        let handling = handle_queue(cx, dlq, (group, selection, action), &progress, &mut count);
+        failures.extend(handling.await.err().map(|failure| (&dlq.addr, failure)));
     }
     drop(progress);
+    // If no letter was handled, the last failure becomes the error of the whole operation.
     if let Some((_, failure)) = failures.pop_if(|_| count == 0) {
         return Err(failure);
     }
@@ -81,7 +82,7 @@ async fn handle_queue(
     count: &mut i64,
 ) -> Result<(), Failure> {
     let (admin, addr) = (&cx.admin, &dlq.addr);
-    let mut send = async |offsets: &[Range<i64>]| {
+    let mut handle_batch = async |offsets: &[Range<i64>]| {
         *count += match action {
             _ if offsets.is_empty() => 0,
             DeadLetterAction::Replay => admin.replay_dead_letters(addr, group, offsets).await?,
@@ -92,7 +93,7 @@ async fn handle_queue(
     // Discarding everything needs no reads, so damaged messages are discarded too.
     if action == DeadLetterAction::Discard && selection.is_all() {
         for offsets in dlq.unhandled.chunks(BATCH_SIZE) {
-            send(offsets).await?;
+            handle_batch(offsets).await?;
         }
         progress.inc(dlq.count() as u64);
         return Ok(());
@@ -106,12 +107,12 @@ async fn handle_queue(
         }
         letter_count += 1;
         if letter_count % BATCH_SIZE == 0 {
-            send(&std::mem::take(&mut batch)).await?;
+            handle_batch(&std::mem::take(&mut batch)).await?;
         }
         Ok(true)
     })
     .await?;
-    send(&batch).await
+    handle_batch(&batch).await
 }
 
 /// Sends one dead letter to its group again, even if it was replayed or discarded before. Afterwards it counts as
@@ -130,10 +131,10 @@ pub(crate) async fn send_again(
         let stored = message_at(cx, &dlq.queue, offset).await?;
         if stored.is_some_and(|message| message.offset_id() == letter.offset_id()) {
             let range = offset..offset + 1;
-            let sent = cx
-                .admin
-                .replay_dead_letters(&dlq.addr, group, std::slice::from_ref(&range));
-            match sent.await {
+            let replay =
+                cx.admin
+                    .replay_dead_letters(&dlq.addr, group, std::slice::from_ref(&range));
+            match replay.await {
                 Err(error) if is_unsupported_request(&error) => break,
                 other => return Ok(other.map(drop)?),
             }

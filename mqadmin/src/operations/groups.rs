@@ -94,7 +94,7 @@ pub(crate) struct GroupUpdated {
 }
 
 impl GroupUpdate<'_> {
-    /// Does not apply the attributes.
+    /// Applies all changes except those of attributes.
     pub(crate) fn applied_to(&self, mut full: FullGroup) -> FullGroup {
         let (group, extras) = (Arc::make_mut(&mut full.base), &mut full.extras);
         group.consume_enable = self.consume_enable.unwrap_or(group.consume_enable);

@@ -55,8 +55,8 @@ impl<'r> Reset<'r> {
             for_cpp,
         } = self;
         // Prepare the command that is suggested if a set is not reached. `SET` stands for that set, so that the other
-        // sets are not reset again. The current time replaces `LATEST`, which would also skip the messages that arrive
-        // before the user runs the command.
+        // sets are not reset again. The command has the current time instead of `LATEST`, because `LATEST` would also
+        // skip the messages that arrive before the user runs it.
         let time = if timestamp == times::LATEST {
             text::now_ms()
         } else {
@@ -88,10 +88,12 @@ impl<'r> Reset<'r> {
             .await?;
 
         // `None` stands for a broker to which no member is connected.
-        if online_results.iter().all(|(_, table)| table.is_some()) {
-            let tables = online_results.into_iter().filter_map(|(_, table)| table);
+        if online_results.iter().all(|(_, offsets)| offsets.is_some()) {
+            let offsets_by_broker = online_results
+                .into_iter()
+                .filter_map(|(_, offsets)| offsets);
             return Ok(ResetOutcome {
-                queues: NewOffsets::Online(tables.flatten().collect()),
+                queues: NewOffsets::Online(offsets_by_broker.flatten().collect()),
                 failures,
             });
         }
@@ -100,7 +102,7 @@ impl<'r> Reset<'r> {
             .map(|(addr, _)| (*addr).to_owned())
             .collect();
         let route = cx.admin.topic_route(topic).await?;
-        let (offline_results, failed) = cx
+        let (offline_results, offline_failures) = cx
             .fan_out(&addrs, |addr| {
                 let is_at_broker = |queue: &&MessageQueue| {
                     route
@@ -124,7 +126,7 @@ impl<'r> Reset<'r> {
             .into_iter()
             .flat_map(|(_, resets)| resets)
             .collect();
-        failures.extend(failed);
+        failures.extend(offline_failures);
         Ok(ResetOutcome {
             queues: NewOffsets::Offline(resets),
             failures,

@@ -42,7 +42,7 @@ impl<'p> Position<'p> {
         broker: &str,
         queue_id: i32,
     ) -> Result<Self, Failure> {
-        let unknown = || {
+        let no_such_queue = || {
             Failure::NotFound(format!(
                 "group {group} reads no queue {queue_id} of topic {topic} at {broker}: `mqadmin group describe \
                  {group}` shows its queues"
@@ -50,7 +50,7 @@ impl<'p> Position<'p> {
         };
         let mut brokers = cx.admin.brokers_of(topic).await?.into_iter();
         let found = brokers.find(|(name, addr)| name == broker || addr == broker);
-        let (name, addr) = found.ok_or_else(unknown)?;
+        let (name, addr) = found.ok_or_else(no_such_queue)?;
         let queue = MessageQueue::new(topic, name, queue_id);
         let members = match cx.admin.consumer_connections(group, Some(&addr)).await {
             Err(error) if error.code() == Some(response::CONSUMER_NOT_ONLINE) => Vec::new(),
@@ -63,7 +63,7 @@ impl<'p> Position<'p> {
             other => other?.connection_set,
         };
         let stats = cx.admin.consume_stats_at(&addr, group, Some(topic)).await?;
-        let stored = stats.offset_table.get(&queue).ok_or_else(unknown)?;
+        let stored = stats.offset_table.get(&queue).ok_or_else(no_such_queue)?;
         let min = cx.admin.min_offset(&queue).await?;
         // In receive mode, the broker knows the position: the oldest unacknowledged message.
         let received = cx.admin.received_queues_at(&addr, group).await?;
@@ -82,8 +82,10 @@ impl<'p> Position<'p> {
             });
         }
         // Otherwise ask all members, to find the one that owns the queue.
+        let with_thread_stacks = false;
         let answers = cx.map_concurrently(&members, |member| {
-            cx.admin.running_info(group, &member.client_id, false)
+            cx.admin
+                .running_info(group, &member.client_id, with_thread_stacks)
         });
         let (mut member_state, mut member_error) = (None, None);
         for answer in answers.await {

@@ -44,9 +44,9 @@ pub(super) async fn consumed_in_order(
     if !groups.is_empty() {
         let offsets = cx.admin.all_consumer_offsets(master).await?.offset_table;
         // The keys are `TOPIC@GROUP`.
-        let readers = offsets.keys().filter_map(|key| key.split_once('@'));
+        let topics_and_groups = offsets.keys().filter_map(|key| key.split_once('@'));
         topics.extend(
-            readers
+            topics_and_groups
                 .filter(|(_, group)| groups.contains_key(*group))
                 .map(|(topic, _)| topic.to_owned()),
         );
@@ -112,8 +112,9 @@ pub(super) async fn moves_routed_keys(
 }
 
 pub(super) fn routed_writable_queues(route: &Route, set: &str) -> i32 {
-    let mut all = route.data.queue_datas.iter();
-    all.find(|queues| queues.broker_name == set && perm::is_writable(queues.perm))
+    let mut queues_by_set = route.data.queue_datas.iter();
+    queues_by_set
+        .find(|queues| queues.broker_name == set && perm::is_writable(queues.perm))
         .map_or(0, |queues| queues.write_queue_nums)
 }
 

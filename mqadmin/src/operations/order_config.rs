@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::output::text;
 use crate::queries::placements::read_from_catalog;
 
-/// By set name.
+/// The number of write queues, by set name.
 pub(crate) type WriteQueues<'s> = BTreeMap<&'s str, i32>;
 
 /// What happens to the entries of the sets that a change does not name.
@@ -34,12 +34,14 @@ pub(crate) fn with_queues(
     mut write_queues: WriteQueues<'_>,
     others: OtherSets,
 ) -> String {
-    let mut new = Vec::from_iter(parse_order_config(order_config).filter_map(|(set, old)| {
-        let kept = (others == OtherSets::Keep).then_some(old);
-        Some((set, write_queues.remove(set).or(kept)?))
-    }));
-    new.extend(write_queues);
-    Vec::from_iter(new.iter().map(|(set, count)| format!("{set}:{count}"))).join(";")
+    let mut entries = Vec::from_iter(parse_order_config(order_config).filter_map(
+        |(set, old_count)| {
+            let kept_count = (others == OtherSets::Keep).then_some(old_count);
+            Some((set, write_queues.remove(set).or(kept_count)?))
+        },
+    ));
+    entries.extend(write_queues);
+    Vec::from_iter(entries.iter().map(|(set, count)| format!("{set}:{count}"))).join(";")
 }
 
 /// Checks that a configuration names only queues that exist. Producers would send to any queue that it names, and fail.
@@ -63,10 +65,10 @@ pub(crate) async fn check_queues(
     }
     let mut is_in_catalog = false;
     for catalog in cx.topology().await?.catalogs {
-        if let Ok(Some(copies)) = read_from_catalog(cx, &catalog, topic).await {
+        if let Ok(Some(configs_by_set)) = read_from_catalog(cx, &catalog, topic).await {
             is_in_catalog = true;
             queue_counts.extend(
-                copies.into_iter().map(|(set, config)| {
+                configs_by_set.into_iter().map(|(set, config)| {
                     (set, config.read_queue_nums.max(config.write_queue_nums))
                 }),
             );
@@ -92,8 +94,9 @@ pub(crate) async fn check_queues(
 
 /// Stores the configuration at every name server. `None` removes it.
 pub(crate) async fn store(cx: &Context, topic: &str, value: Option<&str>) -> Result<(), Error> {
+    let replace_all = true;
     match value {
-        Some(value) => cx.admin.set_order_config(topic, value, true).await,
+        Some(value) => cx.admin.set_order_config(topic, value, replace_all).await,
         None => cx.admin.delete_order_config(topic).await,
     }
 }

@@ -25,6 +25,7 @@ pub(crate) async fn current_hours_if_shortened(
     topic: &FullTopic,
     new_hours: i64,
 ) -> Result<Option<i64>, Error> {
+    // A `reserve.time` of 0 or -1 means the broker's default.
     if let Some(before) = reserve_hours(topic).filter(|before| new_hours.max(0) < *before) {
         return Ok(Some(before));
     }
@@ -75,8 +76,9 @@ pub(crate) async fn confirm_unset(
     }
     let change_at = async |addr: &String| {
         let hours = |values: &BTreeMap<String, String>| values.get(key)?.parse::<i64>().ok();
-        let own = hours(&key_origins(&cx.admin, addr).await.ok()??.own_values)?;
-        Some((hours(&config(cx, addr).await.ok()?)?, own))
+        let fallback_hours = hours(&key_origins(&cx.admin, addr).await.ok()??.own_values)?;
+        let current_hours = hours(&config(cx, addr).await.ok()?)?;
+        Some((current_hours, fallback_hours))
     };
     let changes = cx.map_concurrently(brokers, change_at).await;
     let lines = brokers

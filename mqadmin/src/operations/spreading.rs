@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use minimq_client::Error;
 use minimq_protocol::body::Attributes;
+use minimq_protocol::internal::MASTER_ID;
 
 use crate::connection::context::Context;
 use crate::failure::Failure;
@@ -105,7 +106,7 @@ impl<T: NamedConfig> Copies<T> {
         }
         // A master rejects the removal of a key that it lacks. If another set still has the key, the user is probably
         // repeating a command that missed that set, so do not send the removal to this master. If no set has the key,
-        // it may be mistyped, so let the master reject it.
+        // the key may be mistyped, so let the master reject the removal.
         changes.retain(|prefixed_key, _| {
             let Some(key) = prefixed_key.strip_prefix('-') else {
                 return true;
@@ -129,15 +130,15 @@ async fn other_masters(cx: &Context, targets: &[String]) -> Vec<Option<String>> 
         info.broker_addr_table
             .get(set)?
             .broker_addrs
-            .get(&0)
+            .get(&MASTER_ID)
             .cloned()
     };
     let is_target = |set: &String| master(set).is_some_and(|addr| targets.contains(&addr));
-    let cluster = info
+    let sets_of_cluster = info
         .cluster_addr_table
         .values()
         .find(|sets| sets.iter().any(is_target));
-    cluster
+    sets_of_cluster
         .into_iter()
         .flatten()
         .filter(|set| !is_target(set))

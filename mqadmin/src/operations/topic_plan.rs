@@ -44,7 +44,7 @@ impl TopicPlan<'_> {
     pub(crate) async fn handle_risks(&self, cx: &Context, caller: Caller) -> Result<(), Failure> {
         let name = self.name;
         let risks = self.risks(cx).await;
-        let resizes = risks
+        let needs_resize = risks
             .iter()
             .any(|risk| risk.reaction(caller) == Reaction::Resize);
         for risk in risks {
@@ -56,7 +56,7 @@ impl TopicPlan<'_> {
                 }
                 // A resize lifts the refusal to remove queues with unconsumed messages, because it keeps those queues
                 // readable until they are consumed.
-                Reaction::Refuse if !resizes => {
+                Reaction::Refuse if !needs_resize => {
                     return Err(Failure::Refused(format!(
                         "topic {name} is not changed: {risk}"
                     )));
@@ -69,7 +69,7 @@ impl TopicPlan<'_> {
                 _ => {}
             }
         }
-        match self.catalog.filter(|_| resizes) {
+        match self.catalog.filter(|_| needs_resize) {
             Some(catalog) => resize_to(cx, &catalog.cluster, name, self.after).await,
             None => Ok(()),
         }
@@ -84,18 +84,18 @@ impl TopicPlan<'_> {
         };
         for (set, after) in self.after {
             let before = self.before.get(set);
-            let read = after.read_queue_nums;
+            let read_queues = after.read_queue_nums;
             if write_only_queues(after) > before.map_or(0, |topic| write_only_queues(topic)) {
                 risks.push(Risk::UnreadQueues {
                     written: after.write_queue_nums,
-                    read,
+                    read: read_queues,
                 });
             }
-            if let Some(before) = before.filter(|before| before.read_queue_nums > read) {
-                risks.extend(self.hidden_messages_risk(cx, set, read).await);
+            if let Some(before) = before.filter(|before| before.read_queue_nums > read_queues) {
+                risks.extend(self.hidden_messages_risk(cx, set, read_queues).await);
                 risks.push(Risk::FewerQueues {
                     before: before.read_queue_nums,
-                    after: read,
+                    after: read_queues,
                 });
             }
         }
@@ -175,15 +175,17 @@ impl TopicPlan<'_> {
     /// A risk for each set that becomes unwritable while the topic's order configuration still names it. RocketMQ
     /// producers keep sending to such a set.
     async fn closed_ordered_set_risks(&self, cx: &Context) -> Vec<Risk> {
-        let open = self.writable_sets(cx).await;
-        let is_closed = |key: &String| {
+        let writable_before = self.writable_sets(cx).await;
+        let becomes_unwritable = |key: &String| {
             self.after
                 .get(key)
                 .is_some_and(|topic| !is_writable(topic.perm))
         };
         // There is a risk only if some sets close and others stay open. Closing the whole topic only pauses its
         // producers.
-        if open.values().all(is_closed) || !open.values().any(is_closed) {
+        if writable_before.values().all(becomes_unwritable)
+            || !writable_before.values().any(becomes_unwritable)
+        {
             return Vec::new();
         }
         let config = cx
@@ -193,8 +195,9 @@ impl TopicPlan<'_> {
             .ok()
             .flatten()
             .unwrap_or_default();
-        let closed = parse_order_config(&config)
-            .filter(|&(set, queues)| queues > 0 && open.get(set).is_some_and(is_closed));
+        let closed = parse_order_config(&config).filter(|&(set, queues)| {
+            queues > 0 && writable_before.get(set).is_some_and(becomes_unwritable)
+        });
         closed
             .map(|(set, _)| Risk::ClosedOrderedSet {
                 set: set.to_owned(),

@@ -155,8 +155,8 @@ impl TopicUpdate<'_> {
     /// The new configuration for the master at `addr`. A patch starts from that master's copy, or else from any other.
     /// A full update starts from the defaults.
     ///
-    /// The exception is a full update that extends a priority topic to targets that all lack it. Such an update starts
-    /// from another set's copy, because each queue is one priority, and all sets need the same number of priorities.
+    /// The exception is a full update of a priority topic that only sets outside the target have. Such an update starts
+    /// from one of their copies, because each queue is one priority, and all sets need the same number of priorities.
     fn planned(&self, copies: &Copies<FullTopic>, addr: &str) -> Result<TopicConfig, Error> {
         let base = if self.patch {
             copies.at(addr)?.or(copies.any_copy())
@@ -236,7 +236,8 @@ impl TopicUpdate<'_> {
         // Attributes apply to all sets, even if `-b` names a single broker. So check the retention at every set that
         // has the topic.
         let holders = before.masters_of(before.configs_by_set.keys());
-        self.confirm_shorter_retention(cx, &holders, holders.len() < before.configs_by_set.len())
+        let is_set_down = holders.len() < before.configs_by_set.len();
+        self.confirm_shorter_retention(cx, &holders, is_set_down)
             .await?;
         let plan = TopicPlan {
             name,
@@ -314,24 +315,24 @@ impl TopicUpdate<'_> {
         let Ok(route) = cx.admin.topic_route(name).await else {
             return Ok(());
         };
-        let is_chosen = |broker: &str| {
+        let is_in_target = |broker: &str| {
             route.data.broker_datas.iter().any(|set| {
                 set.broker_name == broker
                     && set.broker_addrs.values().any(|addr| masters.contains(addr))
             })
         };
-        let dropped: Vec<_> = route
+        let removed_queues: Vec<_> = route
             .readable
             .iter()
             .filter(|queue| {
                 queue.queue_id >= self.read_queues.unwrap_or(DEFAULT_QUEUES)
-                    && is_chosen(&queue.broker_name)
+                    && is_in_target(&queue.broker_name)
             })
             .collect();
-        if dropped.is_empty() || !cx.admin.groups_of_topic(name).await?.is_empty() {
+        if removed_queues.is_empty() || !cx.admin.groups_of_topic(name).await?.is_empty() {
             return Ok(());
         }
-        for queue in dropped {
+        for queue in removed_queues {
             if cx.admin.min_offset(queue).await? < cx.admin.max_offset(queue).await? {
                 return Err(Failure::Refused(format!(
                     "queue {} of {name} at {} holds messages that no group has read: lower writeQueueNums first, and \
@@ -430,7 +431,9 @@ impl TopicUpdate<'_> {
         self.check_risks_at(cx, copies, &brokers).await?;
         let adds_sets = copies.is_absent_at_a_target() && copies.any_copy().is_some();
         let step = self.plan_order_step(cx, adds_sets).await?;
-        self.confirm_shorter_retention(cx, &brokers, false).await?;
+        let is_set_down = false;
+        self.confirm_shorter_retention(cx, &brokers, is_set_down)
+            .await?;
         let requested = changes
             .map(attribute_changes)
             .transpose()
@@ -525,11 +528,16 @@ async fn set_order(
     replaces_all: bool,
 ) -> Result<OrderChange, Error> {
     let before = cx.admin.order_config(name).await?.unwrap_or_default();
-    let value = with_queues(&before, queues.clone(), OtherSets::Remove);
-    let merged = with_queues(&before, queues, OtherSets::Keep);
-    order_config::store(cx, name, Some(if replaces_all { &value } else { &merged })).await?;
+    let changed_sets = with_queues(&before, queues.clone(), OtherSets::Remove);
+    let all_sets = with_queues(&before, queues, OtherSets::Keep);
+    let to_store = if replaces_all {
+        &changed_sets
+    } else {
+        &all_sets
+    };
+    order_config::store(cx, name, Some(to_store)).await?;
     Ok(OrderChange {
-        value,
+        value: changed_sets,
         replaces_all,
     })
 }
@@ -561,12 +569,12 @@ fn requested_reserve_hours(changes: Option<&str>) -> Option<i64> {
 /// in NATS 0 does, but here both mean the broker's default, and would delete the topic's archive.
 fn refuse_unlimited_retention<'t>(
     changes: Option<&str>,
-    mut known: impl Iterator<Item = &'t FullTopic>,
+    mut copies: impl Iterator<Item = &'t FullTopic>,
 ) -> Result<(), Failure> {
     let Some(hours @ (-1 | 0)) = requested_reserve_hours(changes) else {
         return Ok(());
     };
-    if known.any(|known| reserve_hours(known) > Some(0)) {
+    if copies.any(|copy| reserve_hours(copy) > Some(0)) {
         return Err(Failure::Usage(format!(
             "reserve.time={hours} does not keep messages for ever, but only for fileReservedTime: give a long time \
              such as 36500d, or remove the topic's own time with -a -reserve.time (in `topic alter`: --unset \

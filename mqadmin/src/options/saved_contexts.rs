@@ -38,9 +38,10 @@ pub(crate) struct ContextFolder(PathBuf);
 
 impl ContextFolder {
     pub(crate) fn of_user() -> Result<Self, Failure> {
-        let folder =
+        let path_from_env =
             |name| Some(PathBuf::from(std::env::var_os(name)?)).filter(|path| path.is_absolute());
-        let config = folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")));
+        let config = path_from_env("XDG_CONFIG_HOME")
+            .or_else(|| Some(path_from_env("HOME")?.join(".config")));
         config
             .map(|config| Self(config.join("minimq/contexts")))
             .ok_or_else(|| {

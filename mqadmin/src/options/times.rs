@@ -10,8 +10,8 @@ use crate::output::time_zone::zone;
 /// Stands for the end of the queue in a request to reset offsets.
 pub(crate) const LATEST: i64 = -1;
 
-/// Numbers that are refused as times. As milliseconds they would lie in early 1970. The user has probably typed
-/// seconds, or a date such as 20261228.
+/// Numbers that are refused as times. As milliseconds they would lie in early 1970, so the user has probably typed
+/// seconds, or a date such as 20261228. The range starts at the date 1970-01-01.
 const NOT_MILLISECONDS: std::ops::Range<i64> = 19_700_101..10_000_000_000;
 
 #[derive(Clone)]
@@ -147,8 +147,8 @@ fn parse_time(text: &str, now: &Zoned) -> Option<i64> {
                 time
             } else {
                 let local = text.parse::<civil::DateTime>();
-                let today = |time| now.date().to_datetime(time);
-                let local = local.or_else(|_| text.parse().map(today)).ok()?;
+                let today_at = |time| now.date().to_datetime(time);
+                let local = local.or_else(|_| text.parse().map(today_at)).ok()?;
                 local.to_zoned(now.time_zone().clone()).ok()?.timestamp()
             }
         }
@@ -158,9 +158,9 @@ fn parse_time(text: &str, now: &Zoned) -> Option<i64> {
 
 /// Parses the format of RocketMQ's `mqadmin`, `yyyy-MM-dd#HH:mm:ss:SSS`.
 fn parse_rocketmq_time(text: &str, now: &Zoned) -> Option<i64> {
-    let (seconds, ms) = text.rsplit_once(':')?;
+    let (date_and_time, ms) = text.rsplit_once(':')?;
     let ms: i64 = ms.parse().ok().filter(|ms| *ms >= 0)?;
-    let local = civil::DateTime::strptime("%Y-%m-%d#%H:%M:%S", seconds).ok()?;
+    let local = civil::DateTime::strptime("%Y-%m-%d#%H:%M:%S", date_and_time).ok()?;
     let time = local.to_zoned(now.time_zone().clone()).ok()?;
     time.timestamp().as_millisecond().checked_add(ms)
 }
@@ -223,10 +223,10 @@ mod tests {
         ] {
             assert_eq!(in_shanghai(wrong), None, "{wrong}");
         }
-        let told = moment("someday").unwrap_err();
+        let error = moment("someday").unwrap_err();
         assert!(
-            told.contains("\"someday\"") && told.contains("-2h"),
-            "{told}"
+            error.contains("\"someday\"") && error.contains("-2h"),
+            "{error}"
         );
     }
 

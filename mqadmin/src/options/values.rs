@@ -160,7 +160,8 @@ pub(crate) fn variant<T: ValueEnum + Copy>(text: &str) -> Result<T, WrongValue> 
     let words = Vec::from_iter(variants.iter().filter_map(T::to_possible_value));
     let choices = words.iter().zip(variants);
     let choices = Vec::from_iter(choices.map(|(word, variant)| (word.get_name(), *variant)));
-    T::from_str(text, false).or_else(|_| choice(text, &choices))
+    let ignore_case = false;
+    T::from_str(text, ignore_case).or_else(|_| choice(text, &choices))
 }
 
 /// `is_lacking` says that `option` was given without the option `needed`.

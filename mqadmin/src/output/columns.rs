@@ -72,8 +72,8 @@ fn headings_and_rows<T>(rows: &[T], columns: &[Column<T>]) -> (Vec<&'static str>
 
 pub(crate) fn json_rows<T>(rows: &[T], columns: &[Column<T>]) -> Value {
     let object = |row: &T| -> Map<String, Value> {
-        let named = columns.iter().filter(|(_, name, _)| !name.is_empty());
-        let fields = named.map(|(_, name, cell)| ((*name).to_owned(), cell(row).json));
+        let json_columns = columns.iter().filter(|(_, key, _)| !key.is_empty());
+        let fields = json_columns.map(|(_, key, cell)| ((*key).to_owned(), cell(row).json));
         fields.collect()
     };
     rows.iter().map(object).collect()
@@ -82,8 +82,8 @@ pub(crate) fn json_rows<T>(rows: &[T], columns: &[Column<T>]) -> Value {
 impl Report {
     /// Adds a table to the text, and replaces the report's JSON with the table's rows.
     pub(crate) fn columns<T>(self, rows: &[T], columns: &[Column<T>]) -> Self {
-        let (headings, text) = headings_and_rows(rows, columns);
-        self.table(headings, text, None)
+        let (headings, text_rows) = headings_and_rows(rows, columns);
+        self.table(headings, text_rows, None)
             .with_json(json_rows(rows, columns))
     }
 
@@ -95,8 +95,8 @@ impl Report {
         columns: &[Column<T>],
         optional_columns: &'static [&'static str],
     ) -> Self {
-        let (headings, text) = headings_and_rows(rows, columns);
-        self.table(headings, text, Some(optional_columns))
+        let (headings, text_rows) = headings_and_rows(rows, columns);
+        self.table(headings, text_rows, Some(optional_columns))
     }
 
     /// Adds a table that has no JSON form.

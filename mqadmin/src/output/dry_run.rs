@@ -96,11 +96,14 @@ pub(crate) fn masked<'v>(key: &str, value: &'v str) -> &'v str {
 
 /// Hides secrets in a body with lines `key=value`.
 pub(crate) fn masked_body(body: &str) -> String {
-    let line = |line: &str| match line.split_once('=') {
+    let mask_line = |line: &str| match line.split_once('=') {
         Some((key, value)) => format!("{key}={}", masked(key, value)),
         None => line.to_owned(),
     };
-    body.split('\n').map(line).collect::<Vec<_>>().join("\n")
+    body.split('\n')
+        .map(mask_line)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 #[cfg(test)]

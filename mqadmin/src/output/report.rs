@@ -117,7 +117,7 @@ impl Report {
         lines.into_iter().fold(self, Self::line)
     }
 
-    /// Adds a text whose line breaks are meant to be shown.
+    /// Adds a text whose line breaks are kept, whereas `line` escapes them.
     pub(crate) fn paragraph(self, text: &str) -> Self {
         text.lines().fold(self, Self::line)
     }

@@ -20,8 +20,10 @@ pub(crate) fn bar(template: &str) -> ProgressBar {
 pub(crate) fn width() -> Option<usize> {
     let from_env = std::env::var("COLUMNS").ok();
     let from_env = from_env.and_then(|columns| columns.trim().parse().ok());
-    let terminal = || Some(termios::tcgetwinsize(std::io::stdout()).ok()?.ws_col.into());
-    from_env.or_else(terminal).filter(|columns| *columns > 0)
+    let from_terminal = || Some(termios::tcgetwinsize(std::io::stdout()).ok()?.ws_col.into());
+    from_env
+        .or_else(from_terminal)
+        .filter(|columns| *columns > 0)
 }
 
 /// Waits until the user types `q` or a terminating signal arrives. The terminal's mode is restored on return, and while
@@ -30,7 +32,7 @@ pub(crate) async fn wait_for_quit() {
     let mut input_mode = UnbufferedInput::enable();
     let quit_typed = Arc::new(Notify::new());
     let quit_notifier = quit_typed.clone();
-    // Use a thread, because reading the terminal cannot be interrupted. It ends with the process.
+    // Use a thread, because reading the terminal cannot be interrupted. The thread ends with the process.
     std::thread::spawn(move || {
         let mut bytes = std::io::stdin().lock().bytes().map_while(Result::ok);
         if bytes.any(|key| key.eq_ignore_ascii_case(&b'q')) {

@@ -3,16 +3,16 @@
 /// User-supplied text as one line, truncated after `max_chars` characters. Control characters become spaces, because a
 /// terminal would interpret them.
 pub(crate) fn one_line(text: &str, max_chars: usize) -> String {
-    let plain = |c: char| if c.is_control() { ' ' } else { c };
-    let mut line: String = text.chars().take(max_chars).map(plain).collect();
+    let blank_control = |c: char| if c.is_control() { ' ' } else { c };
+    let mut line: String = text.chars().take(max_chars).map(blank_control).collect();
     line.extend(text.chars().nth(max_chars).map(|_| '…'));
     line
 }
 
 /// Quotes a word for a shell.
 pub(crate) fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_=./:,@+".contains(c);
-    if word.chars().all(plain) {
+    let needs_no_quotes = |c: char| c.is_ascii_alphanumeric() || "-_=./:,@+".contains(c);
+    if word.chars().all(needs_no_quotes) {
         return word.to_owned();
     }
     format!("'{}'", word.replace('\'', "'\\''"))

@@ -88,7 +88,7 @@ fn hex_dump(bytes: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    fn best(body: &[u8]) -> String {
+    fn show_in_best_view(body: &[u8]) -> String {
         View::all_for(body)[0].show(body)
     }
 
@@ -104,13 +104,13 @@ mod tests {
   ],
   "z": "a, \"b\": {\\"
 }"#;
-        assert_eq!(best(body), expected);
+        assert_eq!(show_in_best_view(body), expected);
     }
 
     #[test]
     fn other_text_is_left_alone_and_other_bytes_are_hexadecimal() {
-        assert_eq!(best(b"{not, json}"), "{not, json}");
-        let lines = best(b"\x00\x1b\xffabcdefghijklmno");
+        assert_eq!(show_in_best_view(b"{not, json}"), "{not, json}");
+        let lines = show_in_best_view(b"\x00\x1b\xffabcdefghijklmno");
         let expected = "000000  00 1b ff 61 62 63 64 65 66 67 68 69 6a 6b 6c 6d  ...abcdefghijklm\n\
                         000010  6e 6f                                            no";
         assert_eq!(lines, expected);

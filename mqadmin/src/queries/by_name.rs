@@ -69,11 +69,12 @@ pub(crate) async fn find<T: NamedConfig>(
     }
 }
 
-/// Whether a lookup by name is free of side effects. It is at a mini-MQ broker, but an Apache RocketMQ broker may
+/// Whether a lookup by name is free of side effects. That holds for mini-MQ, but an Apache RocketMQ broker may
 /// create the group that it is asked for. The quota request tells the two apart, since only mini-MQ supports it.
 async fn can_get_by_name(cx: &Context, addr: &str) -> Result<bool, Error> {
     match cx.admin.quotas(addr).await {
         Ok(_) => Ok(true),
+        // Any refusal but "not supported" is taken to come from mini-MQ.
         Err(error) if error.code().is_some() => Ok(!is_unsupported_request(&error)),
         Err(error) => Err(error),
     }

@@ -48,6 +48,7 @@ pub(crate) struct SetStatus {
 /// Asks each set's master for its standing. The catalog itself is not read, so this also works after the name servers
 /// have lost it.
 pub(crate) async fn set_statuses(cx: &Context, cluster: &str) -> Result<Vec<SetStatus>, Failure> {
+    // Unlike `cluster_info`, this call also names the sets that have recently lost their last broker.
     let (info, _) = cx.admin.cluster_info_with_catalogs().await?;
     let mut masters = brokers_in(&info, Some(cluster))?;
     masters.retain(|broker| broker.id == 0);
@@ -67,20 +68,20 @@ pub(crate) async fn set_statuses(cx: &Context, cluster: &str) -> Result<Vec<SetS
             revision(report),
         )
     });
-    let entries = best_report
+    let set_entries = best_report
         .map(|report| report.sets.clone())
         .unwrap_or_default();
-    let names = info
+    let set_names = info
         .cluster_addr_table
         .get(cluster)
         .into_iter()
         .flatten()
-        .chain(entries.keys());
-    let statuses = BTreeSet::from_iter(names)
+        .chain(set_entries.keys());
+    let statuses = BTreeSet::from_iter(set_names)
         .into_iter()
         .map(|name| SetStatus {
             name: name.clone(),
-            state: entries.get(name).map(|entry| entry.state),
+            state: set_entries.get(name).map(|entry| entry.state),
             report: reports
                 .remove(name)
                 .unwrap_or_else(|| Err("it has no master".to_owned())),

@@ -56,13 +56,16 @@ pub(crate) async fn connected(
             host.to_owned(),
             client.client_id.clone(),
         );
-        let new = |(user, host, id): &(Option<String>, String, String)| ClientSummary {
+        let new_summary = |(user, host, id): &(Option<String>, String, String)| ClientSummary {
             id: id.clone(),
             user: user.clone(),
             host: host.clone(),
             ..ClientSummary::default()
         };
-        clients.entry(key).or_insert_with_key(new).add(client);
+        clients
+            .entry(key)
+            .or_insert_with_key(new_summary)
+            .add(client);
     }
     Ok((clients.into_values().collect(), failures))
 }

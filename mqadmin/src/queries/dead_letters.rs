@@ -22,6 +22,7 @@ use crate::output::{terminal, text};
 
 pub(crate) const MAX_LISTED_LETTERS: usize = 100_000;
 const PULL_BATCH_SIZE: i32 = 32;
+const ALL_TAGS: &str = "*";
 
 /// Which dead letters are meant. All conditions must hold.
 #[derive(Args)]
@@ -102,7 +103,7 @@ impl DeadLetterQueue {
         while let Some(offset) = first_unhandled_from(next) {
             let pulled = cx
                 .admin
-                .pull(&self.queue, "*", offset, PULL_BATCH_SIZE)
+                .pull(&self.queue, ALL_TAGS, offset, PULL_BATCH_SIZE)
                 .await?;
             for message in pulled.messages {
                 // A pull also returns the handled letters between two ranges. Skip them.
@@ -134,8 +135,8 @@ async fn read_queue(
         // A broker that does not support this request does not track handled letters, so all stored letters count as
         // unhandled.
         Err(error) if is_unsupported_request(&error) => {
-            let kept = cx.admin.min_offset(&queue).await?..cx.admin.max_offset(&queue).await?;
-            Vec::from_iter(Some(kept).filter(|kept| !kept.is_empty()))
+            let stored = cx.admin.min_offset(&queue).await?..cx.admin.max_offset(&queue).await?;
+            Vec::from_iter(Some(stored).filter(|offsets| !offsets.is_empty()))
         }
         other => other?,
     };
@@ -232,6 +233,7 @@ impl DeadLetters {
     ) -> Result<Vec<T>, Failure> {
         let mut letters = Vec::new();
         for dlq in &self.queues {
+            // Any queue may hold all of the oldest letters, so read up to `max` from each.
             let enough = letters.len() + max;
             let visit = async |message: Delivery| {
                 letters.push((message.stored_ms(), extract(&message)));
@@ -241,7 +243,7 @@ impl DeadLetters {
             letters.sort_by_key(|(stored_ms, _)| *stored_ms);
             letters.truncate(max);
         }
-        Ok(letters.into_iter().map(|(_, kept)| kept).collect())
+        Ok(letters.into_iter().map(|(_, letter)| letter).collect())
     }
 
     pub(crate) fn no_match_error(&self, group: &str) -> Failure {

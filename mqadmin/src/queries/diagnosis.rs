@@ -183,7 +183,7 @@ pub(crate) async fn diagnose_cluster(
     let state = ClusterState::read(cx, cluster).await?;
     let mut found = server_findings(&state);
     let mut nodes = state.registered();
-    let addresses = Vec::from_iter(nodes.iter().map(|node| node.broker.address.clone()));
+    let registered_addresses = Vec::from_iter(nodes.iter().map(|node| node.broker.address.clone()));
     nodes.retain(|node| node.is_broker_reachable());
     for node in &nodes {
         check_stats(node, thresholds, &mut found);
@@ -193,7 +193,7 @@ pub(crate) async fn diagnose_cluster(
     let responding = Vec::from_iter(nodes.iter().map(|node| &node.broker.address));
     replicas::check_accounts(cx, &responding, state.layout, &mut found).await;
     check_records_and_subscriptions(cx, &responding, &mut found).await;
-    quotas::examine(cx, &responding, &addresses, &mut found).await;
+    quotas::examine(cx, &responding, &registered_addresses, &mut found).await;
     // The name servers serve a catalog only while they have a majority.
     for view in &state.topology.catalogs {
         if cluster.is_none_or(|name| name == view.cluster) && !causes::lacks_quorum(&state) {
@@ -227,7 +227,7 @@ pub(crate) async fn diagnose_cluster(
         .sort_by(|a, b| (a.severity, a.kind, &a.subject).cmp(&(b.severity, b.kind, &b.subject)));
     let hidden = Vec::from_iter(findings.extract_if(.., |found| found.is_hidden_from_account()));
     Ok(Diagnosis {
-        broker_count: addresses.len(),
+        broker_count: registered_addresses.len(),
         state,
         hidden,
         findings,

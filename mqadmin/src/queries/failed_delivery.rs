@@ -41,31 +41,29 @@ pub(crate) async fn failure_outcome(
             .await
             .unwrap_or_default();
         // `RETRY_TOPIC` holds a copy's original topic, and `REAL_TOPIC` the topic that it goes to after its delay.
+        let original_topic = message
+            .property(property::RETRY_TOPIC)
+            .unwrap_or(record.topic());
         let later_copies = copies.iter().filter(|copy| {
             storing_order(copy) > storing_order(message)
-                && copy.property(property::RETRY_TOPIC)
-                    == Some(
-                        message
-                            .property(property::RETRY_TOPIC)
-                            .unwrap_or(record.topic()),
-                    )
+                && copy.property(property::RETRY_TOPIC) == Some(original_topic)
                 && destination.is_none_or(|real| copy.property(property::REAL_TOPIC) == Some(real))
         });
         later_copies.map(storing_order).max()
     };
     let retry_topic = name::retry_topic(&track.group);
-    let dead_letter = newest_in(&name::dlq_topic(&track.group), None).await;
+    let newest_dead_letter = newest_in(&name::dlq_topic(&track.group), None).await;
     for (topic, destination) in [
         (&*retry_topic, None),
         (name::SCHEDULE_TOPIC, Some(&*retry_topic)),
         (name::TIMER_TOPIC, Some(&*retry_topic)),
     ] {
         // If a retry is newer than the dead letter, the dead letter has been replayed.
-        if newest_in(topic, destination).await > dead_letter {
+        if newest_in(topic, destination).await > newest_dead_letter {
             return Some(FailureOutcome::Retried);
         }
     }
-    dead_letter.map(|_| FailureOutcome::DeadLetter)
+    newest_dead_letter.map(|_| FailureOutcome::DeadLetter)
 }
 
 fn storing_order(copy: &Delivery) -> (i64, i64) {

@@ -106,7 +106,7 @@ pub(crate) fn attachments(all: &ClusterFilters) -> Vec<Attachment> {
 pub(crate) async fn attachments_of(cx: &Context, group: &str) -> Result<Vec<Attachment>, Failure> {
     let mut found = match cx.admin.deployed_filters().await {
         Err(error) if is_unsupported_request(&error) => Vec::new(),
-        all => attachments(&all?),
+        answer => attachments(&answer?),
     };
     found.retain(|row| row.totals.attachment.group == group);
     Ok(found)

@@ -65,7 +65,8 @@ impl Health {
     pub(crate) fn colour(&self) -> Option<Colour> {
         match self {
             Self::Reported(_) if self.is_healthy() => {
-                self.warnings().next().map(|_| Colour::Yellow)
+                let has_warnings = self.warnings().next().is_some();
+                has_warnings.then_some(Colour::Yellow)
             }
             Self::NeedsAccount => Some(Colour::Yellow),
             Self::Reported(_) | Self::Unreachable(_) => Some(Colour::Red),

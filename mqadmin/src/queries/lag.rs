@@ -81,13 +81,13 @@ impl GroupLag {
         }
         self.is_paused |= report.is_paused;
         self.members.extend(report.members);
-        for (topic, part) in report.topics {
-            let unseen_for = part
+        for (topic, topic_report) in report.topics {
+            let unseen_for = topic_report
                 .idle_ms
                 .map(|ms| Duration::from_millis(ms.unsigned_abs()));
             self.unseen_for = self.unseen_for.into_iter().chain(unseen_for).min();
-            self.total.add(&part);
-            self.topics.entry(topic).or_default().add(&part);
+            self.total.add(&topic_report);
+            self.topics.entry(topic).or_default().add(&topic_report);
         }
     }
 }

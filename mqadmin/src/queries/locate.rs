@@ -87,10 +87,10 @@ pub(crate) async fn group_states(cx: &Context, message: &Delivery) -> Vec<GroupS
     query.end_ms = message.stored_ms().saturating_add(1);
     query.max = MAX_LOOKUP_RESULTS as i32;
     let found = ask_each_set(cx, Some(message.record().topic()), &query).await;
-    let mut same_id = found.unwrap_or_default().messages;
-    same_id.retain(|located| located.message.offset_id() == message.offset_id());
-    mark_filtered_messages(cx, &mut same_id).await;
-    same_id
+    let mut same_message = found.unwrap_or_default().messages;
+    same_message.retain(|located| located.message.offset_id() == message.offset_id());
+    mark_filtered_messages(cx, &mut same_message).await;
+    same_message
         .pop()
         .map(|located| located.location.groups)
         .unwrap_or_default()
@@ -174,11 +174,11 @@ fn apply_failures(messages: &mut [Located], mut failures: Vec<FailedDelivery>) {
         message, location, ..
     } in messages
     {
-        let original = original_message_key(&location.topic, message.record());
+        let original_key = original_message_key(&location.topic, message.record());
         let matching = Vec::from_iter(
             failures
                 .iter()
-                .filter(|failure| failure.original == original),
+                .filter(|failure| failure.original == original_key),
         );
         for state in &mut location.groups {
             if let Some(newest) = matching.iter().find(|failure| failure.group == state.group) {
@@ -216,10 +216,8 @@ async fn mark_filtered_messages(cx: &Context, messages: &mut [Located]) {
     for state in states {
         // `None` if the filter could not be run, or `MAX_FILTER_RUNS` was reached.
         let trial = trials.next().flatten();
-        match (
-            trial.as_ref().and_then(|trial| trial.is_delivered),
-            state.state,
-        ) {
+        let passes_filter = trial.as_ref().and_then(|trial| trial.is_delivered);
+        match (passes_filter, state.state) {
             (Some(false), _) => state.state = Consumption::FilteredOut,
             // Without a verdict, it is only known that the group's offset has passed the message.
             (None, Consumption::Consumed) => state.state = Consumption::Passed,
@@ -231,7 +229,7 @@ async fn mark_filtered_messages(cx: &Context, messages: &mut [Located]) {
     }
 }
 
-/// Runs a group's filter on a message. For an unconsumed message, also tries the filter at the group's committed
+/// Runs a group's filter on a message. For an unconsumed message, also runs it on the message at the group's committed
 /// offset, because an error there can block the queue.
 async fn run_filter(
     cx: &Context,

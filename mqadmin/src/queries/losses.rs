@@ -35,7 +35,8 @@ pub(crate) fn parse_losses(broker: &str, entries: &BTreeMap<String, String>) -> 
 /// A group's losses at all masters. Masters that do not answer are skipped.
 pub(crate) async fn fetch_for_group(cx: &Context, group: &str, cluster: Option<&str>) -> Vec<Loss> {
     let mut masters = cx.list_brokers(cluster).await.unwrap_or_default();
-    masters.retain(|broker| broker.id == 0);
+    let master_id = 0;
+    masters.retain(|broker| broker.id == master_id);
     let request = Command::request(request::GET_CONSUME_STATS).with_ext("consumerGroup", group);
     let answers = cx.map_concurrently(&masters, async |master| {
         let answer = cx.admin.raw(&master.addr, request.clone()).await.ok()?;

@@ -38,8 +38,11 @@ pub(crate) async fn all_connections(
                 }
                 let base = Arc::unwrap_or_clone(report.base);
                 for connection in base.connection_set {
-                    let known = merged.connection_set.iter();
-                    if !known.clone().any(|c| c.client_id == connection.client_id) {
+                    let is_listed = merged
+                        .connection_set
+                        .iter()
+                        .any(|listed| listed.client_id == connection.client_id);
+                    if !is_listed {
                         merged.connection_set.push(connection);
                     }
                 }

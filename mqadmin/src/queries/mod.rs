@@ -44,13 +44,13 @@ use std::collections::BTreeMap;
 
 /// Parses `key=value` lines, as in a Java properties file. Skips comments and lines without `=`.
 pub(crate) fn parse_properties(properties: &str) -> BTreeMap<String, String> {
-    let line = |line: &str| {
+    let parse_line = |line: &str| {
         line.split_once('=')
             .map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))
     };
     properties
         .lines()
-        .filter(|text| !text.starts_with('#'))
-        .filter_map(line)
+        .filter(|line| !line.starts_with('#'))
+        .filter_map(parse_line)
         .collect()
 }

@@ -34,7 +34,8 @@ pub(crate) async fn message_at(
     queue: &MessageQueue,
     offset: i64,
 ) -> Result<Option<Delivery>, Error> {
-    let pulled = cx.admin.pull(queue, "*", offset, 1).await?;
+    let max_messages = 1;
+    let pulled = cx.admin.pull(queue, "*", offset, max_messages).await?;
     let mut messages = pulled.messages.into_iter();
     Ok(messages.find(|message| message.queue_offset() == offset))
 }

@@ -216,7 +216,7 @@ mod tests {
         assert_eq!(health(&[used("0.99"), has_room]), "DISK HIGH");
         assert_eq!(health(&[used("0.99"), has_room, trouble]), "TROUBLE");
         assert_eq!(health(&[used("0.5"), full, trouble]), "DISK FULL");
-        // A broker of RocketMQ.
+        // An Apache RocketMQ broker does not report `diskFull`, so its usage alone decides.
         assert_eq!(health(&[used("0.8")]), "DISK HIGH");
         assert_eq!(health(&[used("0.9")]), "DISK FULL");
     }

@@ -56,7 +56,8 @@ pub(crate) async fn read_auto_created(
 ) -> TopicBySet {
     let sets = Vec::from_iter(&catalog.sets);
     let found = cx.map_concurrently(&sets, async |&(set, view)| {
-        Some((set.clone(), find(cx, view.master()?, name).await.ok()??))
+        let config_if_present = find(cx, view.master()?, name).await.ok()?;
+        Some((set.clone(), config_if_present?))
     });
     found.await.into_iter().flatten().collect()
 }

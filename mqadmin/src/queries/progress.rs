@@ -45,8 +45,11 @@ pub(crate) async fn group_stats(
 pub(crate) async fn owners(cx: &Context, group: &str) -> BTreeMap<MessageQueue, String> {
     let ids = cx.admin.consumer_ids(group, None).await;
     let ids = ids.unwrap_or_default();
+    let with_thread_stacks = false;
     let reports = cx
-        .map_concurrently(&ids, |id| cx.admin.running_info(group, id, false))
+        .map_concurrently(&ids, |id| {
+            cx.admin.running_info(group, id, with_thread_stacks)
+        })
         .await;
     let mut owners = BTreeMap::new();
     for (id, info) in ids.iter().zip(reports) {
@@ -113,12 +116,15 @@ impl GroupProgress {
         self.connections
             .insert(master.to_owned(), members.connection_set.clone());
         for member in &members.connection_set {
-            let version = members.extras.of(member);
+            let library_version = members.extras.of(member);
             let software = ClientSoftware {
                 protocol_version: member.version,
-                version_parts: version.split('.').map_while(|n| n.parse().ok()).collect(),
+                version_parts: library_version
+                    .split('.')
+                    .map_while(|n| n.parse().ok())
+                    .collect(),
                 language: member.language.clone().unwrap_or_default(),
-                version,
+                version: library_version,
             };
             self.newest_client = self.newest_client.take().max(Some(software));
         }

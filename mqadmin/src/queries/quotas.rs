@@ -44,8 +44,8 @@ impl Quota {
 
 /// The footnote of a table of quotas, if some of them limit bytes in the log instead of a rate.
 pub(crate) fn totals_note(quotas: &[Quota]) -> Option<&'static str> {
-    let has_total = quotas.iter().any(|quota| quota.usage.stored.is_some());
-    has_total.then_some(
+    let has_log_bytes_quota = quotas.iter().any(|quota| quota.usage.stored.is_some());
+    has_log_bytes_quota.then_some(
         "For log.bytes, the limit and the use are bytes in the log, not bytes per second.",
     )
 }

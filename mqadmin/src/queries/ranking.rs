@@ -44,12 +44,13 @@ impl Order {
     /// Sorts a list, already ordered by name, with the largest first. `sort_keys` returns an item's size, rate and lag.
     pub(crate) fn sort<T>(self, list: &mut [T], sort_keys: impl Fn(&T) -> (i64, f64, i64)) {
         list.sort_by(|a, b| {
-            let (a, b) = (sort_keys(a), sort_keys(b));
+            let (a_size, a_rate, a_lag) = sort_keys(a);
+            let (b_size, b_rate, b_lag) = sort_keys(b);
             match self {
                 Self::Name => std::cmp::Ordering::Equal,
-                Self::Size => b.0.cmp(&a.0),
-                Self::Rate => b.1.total_cmp(&a.1),
-                Self::Lag => b.2.cmp(&a.2),
+                Self::Size => b_size.cmp(&a_size),
+                Self::Rate => b_rate.total_cmp(&a_rate),
+                Self::Lag => b_lag.cmp(&a_lag),
             }
         });
     }
@@ -78,7 +79,7 @@ pub(crate) struct TopicTotal {
     pub(crate) bytes: Option<u64>,
     /// Estimated bytes of purged or expired messages that are still on disk.
     pub(crate) purged_bytes: u64,
-    /// Messages received per second.
+    /// Messages sent to the topic per second.
     pub(crate) rate: f64,
 }
 
@@ -306,12 +307,12 @@ pub(crate) async fn topics<'t>(
     failures.dedup();
     let mut list = Vec::from_iter(topics.iter().map(|topic| {
         let total = totals.get(topic).copied();
-        let lags = || lags.get(topic).into_iter().flatten().copied();
+        let group_lags = || lags.get(topic).into_iter().flatten().copied();
         TopicSummary {
             topic,
             total,
-            lag: lags().map(|lag| lag.messages).fold(0, i64::max),
-            slowest: lags()
+            lag: group_lags().map(|lag| lag.messages).fold(0, i64::max),
+            slowest: group_lags()
                 .max_by_key(|lag| (lag.waiting > 0, lag.oldest_age))
                 .unwrap_or_default(),
         }

@@ -37,7 +37,7 @@ impl<'w> QueueScan<'w> {
         }
     }
 
-    /// The range of a queue between two times. The whole queue if no times are given.
+    /// A scan of the messages stored in `range`. A missing or negative time sets no limit.
     pub(crate) async fn within(
         cx: &Context,
         queue: &'w MessageQueue,

@@ -1,5 +1,5 @@
-//! Formats the remains of a topic or set. Until they are gone, a topic that is being shrunk or a set that is being
-//! retired keeps its queues.
+//! Formats the remains of a topic that is being shrunk, or of a set that is being retired. The topic or set keeps its
+//! queues until the remains are gone.
 
 use minimq_protocol::internal::remains::{RemainingMessages, RemainsKind};
 

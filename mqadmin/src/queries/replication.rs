@@ -67,6 +67,7 @@ pub(super) async fn elected_sets(
     cx: &Context,
     servers: &[String],
 ) -> Result<BrokerReplicasInfo, Failure> {
+    // An empty list of names asks for all sets.
     let answers = cx
         .map_concurrently(servers, |server| cx.admin.in_sync_sets(server, &[]))
         .await;

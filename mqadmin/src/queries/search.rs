@@ -58,8 +58,8 @@ pub(crate) struct Found<T> {
 struct RemainingRange {
     from: i64,
     to: i64,
-    /// The earliest store time of the queue's matches so far. No further match is ranked later than this, so the
-    /// queue's matches stay in offset order even if the broker's clock was set back.
+    /// The earliest store time of the queue's matches so far. Each match is sorted by this time instead of its own, so
+    /// the queue's matches stay in offset order even if the broker's clock was set back.
     oldest_ms: i64,
     stop: Option<Stop>,
 }
@@ -93,7 +93,7 @@ fn format_cursor(queues: &[MessageQueue], ranges: &[RemainingRange]) -> String {
 }
 
 fn parse_cursor(text: &str) -> Option<BTreeMap<&str, Vec<i64>>> {
-    let end = |text: &str| match text {
+    let parse_end = |text: &str| match text {
         "end" => Some(UNKNOWN_END),
         _ => text.parse().ok().filter(|end| *end >= 0),
     };
@@ -101,7 +101,10 @@ fn parse_cursor(text: &str) -> Option<BTreeMap<&str, Vec<i64>>> {
     parts
         .map(|part| {
             let (broker, ends) = part.rsplit_once(':')?;
-            Some((broker, ends.split('.').map(end).collect::<Option<_>>()?))
+            Some((
+                broker,
+                ends.split('.').map(parse_end).collect::<Option<_>>()?,
+            ))
         })
         .collect()
 }
@@ -173,7 +176,8 @@ impl Search<'_> {
                 message.queue_offset(),
                 extract(message),
             ));
-            Ok(true)
+            let continues_scan = true;
+            Ok(continues_scan)
         };
         self.selection.scan(cx, queue, chunk, on_match).await?;
         Ok(matches)
@@ -193,10 +197,10 @@ impl Search<'_> {
         let total: i64 = ranges.iter().map(RemainingRange::len).sum();
         // The matches so far, keyed by time, queue index and offset.
         let mut newest = BTreeMap::new();
-        let (mut examined, mut size) = (0, FIRST_CHUNK);
+        let (mut examined, mut chunk_size) = (0, FIRST_CHUNK);
         // Each round reads one more chunk of every unfinished queue.
         loop {
-            let round = next_chunks(&ranges, size, self.limit - examined);
+            let round = next_chunks(&ranges, chunk_size, self.limit - examined);
             for chunks in round.chunks(MAX_CONCURRENT_CHUNKS) {
                 let answers = cx
                     .map_concurrently(chunks, |(index, chunk)| {
@@ -212,9 +216,9 @@ impl Search<'_> {
                         Ok(matches) => {
                             examined += to - from;
                             range.to = from;
-                            for (stored_ms, offset, kept) in matches.into_iter().rev() {
+                            for (stored_ms, offset, extracted) in matches.into_iter().rev() {
                                 range.oldest_ms = range.oldest_ms.min(stored_ms);
-                                newest.insert((range.oldest_ms, index, offset), kept);
+                                newest.insert((range.oldest_ms, index, offset), extracted);
                             }
                         }
                         Err(failure) => {
@@ -235,7 +239,7 @@ impl Search<'_> {
             if round.is_empty() || !should_continue(examined, total.min(self.limit)) {
                 break;
             }
-            size = (size * 2).min(MAX_CHUNK);
+            chunk_size = (chunk_size * 2).min(MAX_CHUNK);
         }
         if examined == 0 && !failures.is_empty() {
             return Err(failures.swap_remove(0));
@@ -268,9 +272,8 @@ fn next_chunks(ranges: &[RemainingRange], size: i64, mut allowed: i64) -> Vec<(u
         let all = ranges.iter().enumerate();
         all.filter(|(_, range)| range.stop.is_none() && range.len() > 0)
     };
-    let size = size
-        .min(allowed / unfinished().count().max(1) as i64)
-        .max(1);
+    let share_per_queue = allowed / unfinished().count().max(1) as i64;
+    let size = size.min(share_per_queue).max(1);
     unfinished()
         .map_while(|(index, range)| {
             let size = size.min(range.len()).min(allowed);

@@ -106,11 +106,14 @@ impl Selection {
             return true;
         };
         condition.keeps(message.record()).unwrap_or_else(|error| {
-            let first = || Unreadable {
+            let first_unreadable = || Unreadable {
                 count: 0,
                 first_error: format!("{}: {error}", message.id()),
             };
-            self.unreadable.borrow_mut().get_or_insert_with(first).count += 1;
+            self.unreadable
+                .borrow_mut()
+                .get_or_insert_with(first_unreadable)
+                .count += 1;
             false
         })
     }

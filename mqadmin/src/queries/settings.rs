@@ -87,6 +87,7 @@ pub(crate) fn value_text(value: Option<&Value>) -> String {
     }
 }
 
+/// The quota limits at the broker `addr`, as attributes, by account name.
 pub(crate) async fn account_quotas(
     cx: &Context,
     addr: &str,

@@ -14,6 +14,7 @@ pub(crate) struct Rate {
 
 impl Rate {
     fn add(self, data: &BrokerStatsData) -> Self {
+        // A period's sum is 0 until the broker has taken a sample for it, so fall back to a shorter period.
         let day_count = [&data.stats_day, &data.stats_hour, &data.stats_minute]
             .into_iter()
             .map(|item| item.sum)

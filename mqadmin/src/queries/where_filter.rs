@@ -71,10 +71,10 @@ impl WhereEvaluator {
 
     /// A line for each kind of mismatch, and a warning if `<` or `>` compares a quoted number or time as text.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let text_orders = self.expression.text_order_warnings();
+        let text_order_warnings = self.expression.text_order_warnings();
         self.mismatches()
             .descriptions()
-            .chain(text_orders)
+            .chain(text_order_warnings)
             .collect()
     }
 
@@ -111,6 +111,7 @@ mod tests {
                 "$.created BETWEEN '2026-12-01' AND '2026-12-24T18:00'",
                 "one time zone",
             ),
+            // These two get no warning.
             ("$.total > 100 AND $.id = '100' AND $.name < 'M'", ""),
             ("CAST($.created AS TEXT) >= '2026-12-01'", ""),
         ] {

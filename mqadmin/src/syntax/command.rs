@@ -105,7 +105,8 @@ impl CommandSpec {
             .mut_args(with_rocketmq_value_parsing);
         // Noun-verb commands share one spelling for each option, whereas RocketMQ's commands keep their original option
         // names.
-        if name.contains(' ') {
+        let is_noun_verb = name.contains(' ');
+        if is_noun_verb {
             command = command.mut_args(option_names::with_uniform_name);
         }
         let uses_short_o = command

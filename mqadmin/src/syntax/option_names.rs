@@ -1,5 +1,5 @@
-//! Makes option names uniform across the noun-verb commands. They share their option structs with the flat commands, in
-//! which the name of an option varies. The names declared in those structs keep working as hidden aliases.
+//! Makes option names uniform across the noun-verb commands. These share their option structs with the flat commands,
+//! which use different names for the same option. The names declared in those structs keep working as hidden aliases.
 
 use clap::Arg;
 

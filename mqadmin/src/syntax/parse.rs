@@ -16,7 +16,7 @@ use crate::options::values::{FreeText, OrEmpty, WrongValue};
 
 pub(crate) fn parse(mut command: Command, words: &[String]) -> Result<ArgMatches, Failure> {
     // The first pass reads values as strings, and the second uses the real types. If the user omits a value, the next
-    // option may be taken as that value. A typed parser would report it as malformed, before `check_value_present`
+    // option may be taken as that value. A typed parser would report a malformed value, before `check_value_present`
     // could report the omission.
     let untyped = command.clone().mut_args(|arg| {
         if is_command_specific(&arg) && takes_value(&arg) {

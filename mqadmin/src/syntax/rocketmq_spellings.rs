@@ -41,11 +41,12 @@ pub(crate) fn normalise(command: &Command, words: &[String]) -> Vec<String> {
 /// Some short options mean one thing in RocketMQ 5 and another in this tool. Their value shows which is meant. Returns
 /// the long option that replaces `word`, or `None` to leave `word` to clap.
 fn disambiguate_short_option(command: &Command, word: &str, next: Option<&str>) -> Option<String> {
-    let (letter, attached) = word.split_at_checked(2)?;
+    let (short_option, attached) = word.split_at_checked(2)?;
     let attached = attached.trim_start_matches('=');
     let value = if attached.is_empty() { next? } else { attached };
-    let long = match (command.get_name(), letter, value) {
+    let long = match (command.get_name(), short_option, value) {
         ("updateSubGroup" | "resetOffsetByTime", "-o", "json" | "text") => "--output",
+        // Here `-c` is the flag `--cplus`.
         ("resetOffsetByTime", "-c", "true" | "false") => return None,
         ("resetOffsetByTime", "-c", _) if attached.is_empty() && !value.starts_with('-') => {
             "--cluster"

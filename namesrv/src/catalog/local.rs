@@ -25,9 +25,10 @@ impl Default for LocalCatalogs {
 
 impl LocalCatalogs {
     fn from_catalogs(catalogs: Catalogs) -> Self {
+        let checks_access = true;
         Self {
             catalogs: watch::Sender::new(catalogs),
-            server: CatalogServer::new(true),
+            server: CatalogServer::new(checks_access),
         }
     }
 
@@ -76,7 +77,7 @@ impl CommandLog for LocalCatalogs {
         Ok(())
     }
 
-    async fn check_members(&self, _: bool) -> Result<(), Refusal> {
+    async fn check_members(&self, _needs_access_control: bool) -> Result<(), Refusal> {
         Ok(())
     }
 

@@ -24,6 +24,7 @@ pub(crate) enum OrderChange {
     Adopt(String),
 }
 
+/// One item of an order configuration, such as `broker-a:4`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Part<'p> {
     set: &'p str,
@@ -132,7 +133,7 @@ impl Catalogs {
         let Some(CatalogTopic { catalog, entry, .. }) = self.find_topic(topic) else {
             return Ok(requested.to_owned());
         };
-        // A resize has chosen its sets itself.
+        // During a resize, keep inactive sets too: the resize has chosen the sets deliberately.
         if !entry.is_paused() {
             parts.retain(|part| catalog.state_of(part.set) == SetState::Active);
         }
@@ -149,7 +150,7 @@ impl Catalogs {
     }
 
     /// Builds the proposal that makes `change`, and returns it with its cluster's name. `None` if no catalog has the
-    /// topic, or if some broker set cannot handle the `order` field yet.
+    /// topic, or if some broker set's release does not support the entry's field `order`.
     pub(super) fn propose_order(
         &self,
         topic: &str,

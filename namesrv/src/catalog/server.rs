@@ -57,6 +57,7 @@ pub(crate) struct CatalogServer {
     /// Elections of broker masters go through the same replicated log. Catalog commands are written one at a time, so
     /// that an election waits for at most one of them.
     write_lock: Mutex<()>,
+    /// How far each broker set has applied its catalog.
     followers: watch::Sender<Followers>,
     encoder: UpdateEncoder,
 }
@@ -65,6 +66,7 @@ pub(crate) fn is_change(code: i32) -> bool {
     [request::CHANGE_CATALOG, request::STAGE_CATALOG].contains(&code)
 }
 
+/// Adds the names of the clusters that have a catalog to `answer`.
 pub(crate) fn with_catalog_clusters(answer: Command, clusters: BTreeSet<String>) -> Command {
     if clusters.is_empty() {
         return answer;
@@ -214,6 +216,7 @@ impl CatalogServer {
             request::CHANGE_CATALOG => {
                 self.check_proposal(log, header.cluster, &decode(request)?)?
             }
+            // `STAGE_CATALOG`: one step of uploading a draft.
             _ => {
                 let staging: Staging = decode(request)?;
                 if staging.step == Some(Step::Begin) {
@@ -224,9 +227,9 @@ impl CatalogServer {
         };
         if let Some(mut command) = command {
             command.needs_access_control = header.needs_access_control;
-            let publishes = command.published_cluster().is_some();
+            let publishes_draft = command.published_cluster().is_some();
             log.append(command).await?;
-            if publishes {
+            if publishes_draft {
                 tracing::info!(
                     "cluster {} has the catalog {} from now on",
                     header.cluster,

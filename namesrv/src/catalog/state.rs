@@ -62,7 +62,7 @@ pub(super) struct Stored {
 }
 
 impl Stored {
-    /// Looks for the field `order` without decoding the value, so false positives are possible.
+    /// Whether the value may have an order configuration. The value is not decoded, so false positives are possible.
     fn may_have_order(&self) -> bool {
         self.value.contains("\"order\"")
     }

@@ -18,6 +18,7 @@ const MAX_INLINE_BYTES: usize = 64 << 10;
 /// Encodes one answer at a time, so that catalog reads use at most one CPU core and do not delay elections.
 #[derive(Debug)]
 pub(super) struct UpdateEncoder {
+    /// Whether this name server uses access control. Each answer tells the reader.
     checks_access: bool,
     /// The last full catalog encoded. When a cluster starts, all its masters request the same one.
     cache: Mutex<Option<CachedFullCatalog>>,
@@ -62,11 +63,11 @@ impl UpdateEncoder {
         let (Some(catalog), Some(version_at_arrival)) = (catalog, version_at_arrival) else {
             return Ok(update.to_wire().into());
         };
-        let changed = read
+        let changed_keys = read
             .known
             .as_ref()
-            .and_then(|known| catalog.changed_since(known));
-        update.is_whole = changed.is_none();
+            .and_then(|reader_version| catalog.changed_since(reader_version));
+        update.is_whole = changed_keys.is_none();
         let is_cacheable = update.is_whole && read.keys.is_none();
         if is_cacheable
             && let Some(cached) = &*cache
@@ -74,7 +75,7 @@ impl UpdateEncoder {
         {
             return Ok(cached.body.clone());
         }
-        match (changed, &read.keys) {
+        match (changed_keys, &read.keys) {
             (Some(changed), None) => add_entries(&mut update, &catalog, changed),
             (Some(changed), Some(requested)) => add_entries(
                 &mut update,

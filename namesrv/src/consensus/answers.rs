@@ -39,6 +39,7 @@ const MAX_BODY: usize = 4 << 20;
 /// election by then.
 const QUORUM_TIMEOUT_MS: u64 = 5_000;
 
+/// A response code and its remark.
 pub(super) struct Refusal(i32, String);
 
 impl<E: std::error::Error> From<E> for Refusal {
@@ -169,7 +170,7 @@ impl Consensus {
                 })
             })
         };
-        // Only a confirmed leader knows all that is committed.
+        // Only a confirmed leader knows all that is committed, so check again after the confirmation.
         is_ahead() && self.leads() && self.confirm_leadership().await.is_ok() && is_ahead()
     }
 
@@ -205,9 +206,9 @@ impl Consensus {
                 );
             }
         }
-        // `Twice` means that a broker with the same `brokerId` but another store id still counts as alive. If the
-        // sender seems to have replaced that broker, the sender is not refused, but gets no role until the old broker
-        // times out.
+        // `hear` records the heartbeat. It fails with `Twice` if a broker with the same `brokerId` but another store id
+        // still counts as alive. If the sender seems to have replaced that broker (`record_duplicate`), the sender is
+        // not refused, but gets no role until the old broker times out.
         let mut brokers = self.brokers.lock();
         match brokers.hear(&heartbeat, committed_store, self.now_ms()) {
             Err(Refused::Twice { .. }) if brokers.record_duplicate(&heartbeat) => {
@@ -404,10 +405,10 @@ impl Consensus {
             && metrics
                 .millis_since_quorum_ack
                 .is_none_or(|ms| ms > QUORUM_TIMEOUT_MS);
-        let works = metrics.running_state.is_ok() && !has_lost_quorum;
+        let can_elect = metrics.running_state.is_ok() && !has_lost_quorum;
         metrics
             .current_leader
-            .filter(|_| works)
+            .filter(|_| can_elect)
             .map(ServerId::from_raft_id)
     }
 

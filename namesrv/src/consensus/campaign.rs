@@ -50,6 +50,7 @@ impl Consensus {
         loop {
             // Jitter keeps two name servers from starting together.
             let jitter = Duration::from_millis(fastrand::u64(..1_000));
+            // An attempt is early if the leader is found to be gone before the timer expires.
             let mut is_early_attempt = false;
             while !is_early_attempt && !self.poll_election_timer(raft, jitter) {
                 tokio::time::sleep(TICK).await;

@@ -109,7 +109,7 @@ impl Consensus {
         change: OrderChange,
     ) -> Result<bool, Refusal> {
         let leader = self.leader().ok_or_else(|| self.no_leader_refusal())?;
-        // The leader returns the value of `Catalogs::sequence` after the change.
+        // The leader returns `Catalogs::sequence`, the count of applied commands, as it is after the change.
         let sequence = if leader == self.id {
             self.catalog_server
                 .change_order(self, topic, change)
@@ -159,10 +159,10 @@ impl Consensus {
         }
         // After a power cut, a leader without peers resumes its term but may have lost its commit index. A read could
         // then miss committed commands, so wait until the whole log is applied.
-        let last = self.log.read(Content::last).index();
+        let last_index = self.log.read(Content::last).index();
         let applied = raft
             .wait(None)
-            .applied_index_at_least(last, "the whole log")
+            .applied_index_at_least(last_index, "the whole log")
             .await;
         applied.map(drop).map_err(|_| self.no_leader_refusal())
     }

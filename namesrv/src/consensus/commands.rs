@@ -63,10 +63,10 @@ impl Brokers {
                              messages"
                         );
                     } else if in_sync.len() < brokers[&master].health.min_in_sync() {
-                        // Fewer members are in sync than the new master requires, so it acknowledges nothing until
-                        // another member joins it. The other members of the old in-sync set therefore still have every
-                        // acknowledged message. Keep them in the in-sync set, so that they can be elected if the new
-                        // master is lost too.
+                        // Fewer members are in sync than the new master requires, so the master acknowledges nothing
+                        // until another member is in sync. The other members of the old in-sync set therefore still
+                        // have every acknowledged message. Keep them in the in-sync set, so that they can be elected if
+                        // the new master is lost too.
                         in_sync.extend(&set.in_sync);
                     }
                     let epoch = next_epoch(set, &heartbeats, may_lose_messages && unclean);
@@ -115,13 +115,14 @@ impl Brokers {
             elected_at: self
                 .epochs
                 .get(name)
-                .map_or(now, |epoch_and_time| epoch_and_time.1),
+                .map_or(now, |(_epoch, learned_at)| *learned_at),
         }
     }
 
     /// Decides whether the set gets a new master, and which. The regular election, in `decide`, waits for timeouts. An
     /// early election is possible if the master is unhealthy or suspected to be down, or if all members of a new set
-    /// have reported. It is skipped if an administrator has named a master, because only `decide` honours that choice.
+    /// have reported. There is no early election if an administrator has named a master, because only `decide` honours
+    /// that choice.
     fn decide_master(
         &self,
         name: &str,
@@ -135,12 +136,12 @@ impl Brokers {
             .requested_masters
             .get(name)
             .filter(|requested| times.now < requested.until_ms);
-        let requested = requested.and_then(|requested| requested.id);
+        let requested_id = requested.and_then(|requested| requested.id);
         let early = self
             .replace_master_early(set, brokers, times.now)
             .or_else(|| self.elect_first_master_if_all_present(set, brokers, times.now))
-            .filter(|_| requested.is_none());
-        early.unwrap_or_else(|| decide(set, heartbeats, times, (requested, unclean)))
+            .filter(|_| requested_id.is_none());
+        early.unwrap_or_else(|| decide(set, heartbeats, times, (requested_id, unclean)))
     }
 
     /// Holds a set's first election as soon as all `set_size` members have reported. Without this shortcut, the first
@@ -431,7 +432,7 @@ mod tests {
         }
     }
 
-    /// The master, broker 0, wants this in-sync set instead of the one with that version.
+    /// A report in which the master, broker 0, proposes `in_sync`. The proposal is based on this `version` of the set.
     fn master(in_sync: &'static str, epoch: i64, version: i64) -> ReportMemberRequest<'static> {
         ReportMemberRequest {
             in_sync: Some(in_sync.into()),
@@ -457,12 +458,20 @@ mod tests {
             for report in reports {
                 self.brokers.hear(report, None, self.now).unwrap();
             }
+            let (listening_since, unclean) = (0, false);
             for _ in 0..5 {
-                for command in self.brokers.news(&self.sets, self.now, 0, false) {
+                for command in self
+                    .brokers
+                    .news(&self.sets, self.now, listening_since, unclean)
+                {
                     self.sets.apply(command).unwrap();
                 }
             }
-            assert_eq!(self.brokers.news(&self.sets, self.now, 0, false), []);
+            assert_eq!(
+                self.brokers
+                    .news(&self.sets, self.now, listening_since, unclean),
+                []
+            );
             self.sets.get("a").cloned().unwrap_or_default()
         }
     }
@@ -472,12 +481,12 @@ mod tests {
         let mut scene = Scene::with_master();
         let entered = scene.hear(&[master("0,1", 1, 1)]);
         assert_eq!((entered.in_sync.len(), entered.version), (2, 2));
-        // The same report comes late. Another one is outdated.
+        // Proposals that are based on the old version change nothing, whether they are repeated or new.
         assert_eq!(scene.hear(&[master("0,1", 1, 1)]), entered);
         assert_eq!(scene.hear(&[master("0", 1, 1)]), entered);
         let left = scene.hear(&[master("0", 1, 2)]);
         assert_eq!((left.in_sync.len(), left.version), (1, 3));
-        // Broker 2 is no member yet. The master gets an answer, as a new version.
+        // Broker 2 is no member yet, so it is left out. The version still advances, so the master can propose again.
         let unknown = scene.hear(&[master("0,2", 1, 3)]);
         assert_eq!((unknown.in_sync.len(), unknown.version), (1, 4));
     }
@@ -494,7 +503,7 @@ mod tests {
         let set = scene.hear(&[other]);
         assert_eq!((set.epoch, set.master), (18, Some(1)));
         assert_eq!(set.in_sync, BTreeSet::from([1]));
-        // The old one is back, and changes nothing.
+        // The old master is back, and its proposal changes nothing.
         assert_eq!(scene.hear(&[master("0,1", 1, 2), report(1, 18)]), set);
     }
 
@@ -551,12 +560,12 @@ mod tests {
         assert_eq!(
             (set.epoch, set.master),
             (2, Some(2)),
-            "and not 1, which has as much"
+            "the requested broker wins, although the log of broker 1 is as long"
         );
-        // It is silent now, and 1 takes its place without a loss.
+        // A request that names no broker is accepted, because broker 1 is in sync.
         scene.hear(&[report(0, 2), report(1, 2)]);
         assert_eq!(ask(&mut scene, None, false), Ok(None));
-        // So is 1. The old one lacks messages.
+        // Brokers 1 and 2 fall silent. Only broker 0 is left, which is no longer in sync.
         scene.now += HEARTBEAT_TIMEOUT_MS + 1;
         scene.hear(&[report(0, 2)]);
         assert_eq!(
@@ -572,36 +581,43 @@ mod tests {
     #[test]
     fn a_master_that_cannot_write_hands_over_only_to_a_broker_that_can() {
         let mut scene = Scene::with_master();
-        let cannot_write = |scene: &mut Scene, id, epoch| {
+        let hands_over_after_write_failure = |scene: &mut Scene, id, epoch| {
             let set = scene.hear(&[report(id, epoch)]);
             scene
                 .brokers
                 .record_write_failure(&report(id, epoch), &set, scene.now)
         };
-        assert!(!cannot_write(&mut scene, 0, 1), "nobody else is in sync");
+        assert!(
+            !hands_over_after_write_failure(&mut scene, 0, 1),
+            "nobody else is in sync"
+        );
         let longer = ReportMemberRequest {
             log_end: 9,
             ..report(1, 1)
         };
         scene.hear(&[master("0,1,2", 1, 1), report(2, 1)]);
-        assert!(!cannot_write(&mut scene, 1, 1), "it is a slave");
-        assert!(cannot_write(&mut scene, 0, 1));
+        assert!(
+            !hands_over_after_write_failure(&mut scene, 1, 1),
+            "it is a slave"
+        );
+        assert!(hands_over_after_write_failure(&mut scene, 0, 1));
         let leaving = ReportMemberRequest {
             leaving: true,
             ..report(0, 1)
         };
+        // Broker 1 has the longer log, but has failed to write too.
         assert_eq!(scene.hear(&[longer, leaving]).master, Some(2));
-        // The old master has started again, and has not yet looked at its disk.
+        // Broker 0 has restarted and looks healthy. But like broker 1, it is avoided until its penalty ends.
         let all = ReportMemberRequest {
             in_sync: Some("0,1,2".into()),
             version: Some(3),
             ..report(2, 2)
         };
         assert_eq!(scene.hear(&[report(0, 2), all]).in_sync.len(), 3);
-        assert!(!cannot_write(&mut scene, 2, 2));
+        assert!(!hands_over_after_write_failure(&mut scene, 2, 2));
         scene.now += super::super::decide::WRITE_FAILURE_PENALTY_MS + 1;
         scene.hear(&[report(0, 2), report(2, 2)]);
-        assert!(cannot_write(&mut scene, 2, 2));
+        assert!(hands_over_after_write_failure(&mut scene, 2, 2));
     }
 
     #[test]
@@ -642,10 +658,14 @@ mod tests {
             store_id: "new",
             ..report(0, 0)
         };
+        // A name server that has not yet listened for more than a timeout leaves the old store in place.
         let mut fresh = Brokers::default();
         fresh.hear(&new, None, scene.now).unwrap();
-        let listening = scene.now - HEARTBEAT_TIMEOUT_MS;
-        assert_eq!(fresh.news(&scene.sets, scene.now, listening, false), []);
+        let listening_since = scene.now - HEARTBEAT_TIMEOUT_MS;
+        assert_eq!(
+            fresh.news(&scene.sets, scene.now, listening_since, false),
+            []
+        );
         let set = scene.hear(&[new]);
         assert_eq!((set.master, set.members[&0].store.as_str()), (None, "new"));
     }

@@ -1,4 +1,5 @@
 //! Compacts the Raft log when its commands take too many bytes. openraft itself considers only the number of entries.
+//! Only the catalog's commands are measured, since no others can be large.
 
 use std::convert::Infallible;
 

@@ -98,12 +98,12 @@ pub(super) enum NoMasterReason {
     NoInSyncCandidate,
 }
 
-/// `preferred` is the broker that an administrator has asked for, and `unclean` is `enableElectUncleanMaster`.
+/// `preferred` is the broker that an administrator has asked for, and `allows_unclean` is `enableElectUncleanMaster`.
 pub(super) fn decide(
     set: &BrokerSet,
     heartbeats: &BTreeMap<i64, &Heartbeat>,
     times: ElectionTimes,
-    (preferred, unclean): (Option<i64>, bool),
+    (preferred, allows_unclean): (Option<i64>, bool),
 ) -> Decision {
     // Ignore a heartbeat from a store other than the one recorded for that `brokerId`.
     let is_member = |id: &i64, heartbeat: &Heartbeat| {
@@ -130,7 +130,7 @@ pub(super) fn decide(
     // Keep a master that is alive and reports the current epoch. Replace one at once if it is leaving or has lost its
     // role. Otherwise wait until a full timeout has passed since the election, because a new master needs time to
     // assume its role.
-    let mut failed = None;
+    let mut stuck_master = None;
     if let Some(master) = set.master {
         let is_current = alive
             .get(&master)
@@ -143,7 +143,7 @@ pub(super) fn decide(
             return Decision::Wait;
         }
         // A live master that has not assumed its role may have a failing disk. It is re-elected only as a last resort.
-        failed = (!gives_up && alive.contains_key(&master)).then_some(master);
+        stuck_master = (!gives_up && alive.contains_key(&master)).then_some(master);
     } else if !is_warmed_up {
         return Decision::Wait;
     }
@@ -152,20 +152,20 @@ pub(super) fn decide(
         if heartbeat.is_some_and(|heartbeat| heartbeat.intact && heartbeat.electable)
             && set.in_sync.contains(&preferred)
         {
-            let others = alive
+            let intact_in_sync = alive
                 .iter()
                 .filter(|(id, heartbeat)| heartbeat.intact && set.in_sync.contains(id));
             return Decision::Elect {
                 master: preferred,
-                in_sync: others.map(|(id, _)| *id).collect(),
+                in_sync: intact_in_sync.map(|(id, _)| *id).collect(),
                 may_lose_messages: false,
             };
         }
     }
-    match elect_successor(set, &alive, failed) {
-        Decision::NoCandidate(_) if unclean && !alive.is_empty() => {
+    match elect_successor(set, &alive, stuck_master) {
+        Decision::NoCandidate(_) if allows_unclean && !alive.is_empty() => {
             let all: Vec<_> = alive.into_iter().collect();
-            best_candidate(set, &all, failed).map_or(
+            best_candidate(set, &all, stuck_master).map_or(
                 Decision::NoCandidate(NoMasterReason::NoInSyncCandidate),
                 elect_unclean,
             )
@@ -175,12 +175,12 @@ pub(super) fn decide(
 }
 
 pub(super) fn elect_first(alive: &BTreeMap<i64, &Heartbeat>) -> Decision {
-    let Some(zero) = alive.get(&0).filter(|zero| zero.electable) else {
+    let Some(broker_zero) = alive.get(&0).filter(|heartbeat| heartbeat.electable) else {
         return Decision::NoCandidate(NoMasterReason::BrokerZeroMissing);
     };
     match alive
         .iter()
-        .find(|(_, heartbeat)| log_position(heartbeat) > log_position(zero))
+        .find(|(_, heartbeat)| log_position(heartbeat) > log_position(broker_zero))
     {
         Some((id, _)) => Decision::NoCandidate(NoMasterReason::LongerLog(*id)),
         None => Decision::Elect {
@@ -192,11 +192,11 @@ pub(super) fn elect_first(alive: &BTreeMap<i64, &Heartbeat>) -> Decision {
 }
 
 /// Elects the successor of a master among the live in-sync brokers with intact logs. Avoids brokers with recent write
-/// failures, and `failed`, a master that did not assume its role.
+/// failures, and `stuck_master`, which did not assume its role.
 pub(super) fn elect_successor(
     set: &BrokerSet,
     alive: &BTreeMap<i64, &Heartbeat>,
-    failed: Option<i64>,
+    stuck_master: Option<i64>,
 ) -> Decision {
     let in_sync: Vec<(i64, &Heartbeat)> = set
         .in_sync
@@ -209,9 +209,12 @@ pub(super) fn elect_successor(
         .filter(|(_, heartbeat)| heartbeat.intact);
     let intact: Vec<_> = intact.collect();
     let writable = intact.iter().copied();
-    let writable = writable.filter(|(id, heartbeat)| heartbeat.can_write() && failed != Some(*id));
+    let writable =
+        writable.filter(|(id, heartbeat)| heartbeat.can_write() && stuck_master != Some(*id));
     let writable: Vec<_> = writable.collect();
-    match best_candidate(set, &writable, failed).or_else(|| best_candidate(set, &intact, failed)) {
+    match best_candidate(set, &writable, stuck_master)
+        .or_else(|| best_candidate(set, &intact, stuck_master))
+    {
         Some(master) => Decision::Elect {
             master,
             in_sync: intact.iter().map(|(id, _)| *id).collect(),
@@ -220,7 +223,7 @@ pub(super) fn elect_successor(
         // All in-sync brokers are back, but none is intact, as after a power cut at all of them. Waiting cannot help,
         // so elect the broker with the most complete log.
         None if intact.is_empty() && in_sync.len() == set.in_sync.len() => {
-            let Some(best_in_sync) = best_candidate(set, &in_sync, failed) else {
+            let Some(best_in_sync) = best_candidate(set, &in_sync, stuck_master) else {
                 return Decision::NoCandidate(NoMasterReason::NoInSyncCandidate);
             };
             // A broker that has left the in-sync set, for example by handing over, may still have messages that the
@@ -232,7 +235,7 @@ pub(super) fn elect_successor(
             };
             let others = alive.iter().map(|(id, heartbeat)| (*id, *heartbeat));
             let others: Vec<_> = others.filter(has_longer_log).collect();
-            elect_unclean(best_candidate(set, &others, failed).unwrap_or(best_in_sync))
+            elect_unclean(best_candidate(set, &others, stuck_master).unwrap_or(best_in_sync))
         }
         None => Decision::NoCandidate(NoMasterReason::NoInSyncCandidate),
     }
@@ -246,16 +249,21 @@ fn elect_unclean(master: i64) -> Decision {
     }
 }
 
-/// The electable broker with the most complete log. `failed` is chosen only if there is no other.
+/// The electable broker with the most complete log. `stuck_master` is chosen only if there is no other.
 fn best_candidate(
     set: &BrokerSet,
     candidates: &[(i64, &Heartbeat)],
-    failed: Option<i64>,
+    stuck_master: Option<i64>,
 ) -> Option<i64> {
     // On a tie, avoid the old master, which may be about to stop, and then prefer the lowest id.
     let key = |(id, heartbeat): &&(i64, &Heartbeat)| {
-        let is_other = set.master != Some(*id);
-        (failed != Some(*id), log_position(heartbeat), is_other, -id)
+        let is_not_old_master = set.master != Some(*id);
+        (
+            stuck_master != Some(*id),
+            log_position(heartbeat),
+            is_not_old_master,
+            -id,
+        )
     };
     let electable = candidates
         .iter()
@@ -297,7 +305,7 @@ mod tests {
         }
     }
 
-    /// Master 0 of epoch 7, and these in sync.
+    /// A set of brokers 0 to 3 in epoch 7, whose master is broker 0.
     fn set(in_sync: &[i64]) -> BrokerSet {
         let member = Member {
             store: "s".into(),
@@ -357,10 +365,10 @@ mod tests {
             ..LATER
         };
         assert_eq!(ask(&set, &all, just_elected), Decision::Wait);
-        let mut again = heartbeat(12);
-        again.epoch = 0;
-        all.insert(0, again);
-        // It may be about to stop: the other one with as many messages takes over.
+        let mut restarted = heartbeat(12);
+        restarted.epoch = 0;
+        all.insert(0, restarted);
+        // The old master may be about to stop, so broker 2, which has as many messages, takes over.
         assert_eq!(ask(&set, &all, just_elected), elect(2, &[0, 1, 2]));
         all.insert(0, heartbeat(5));
         assert_eq!(ask(&set, &all, LATER), Decision::Wait);
@@ -388,12 +396,12 @@ mod tests {
         let mut all = BTreeMap::from([(1, lost(10)), (2, lost(12))]);
         let nobody = Decision::NoCandidate(NoMasterReason::NoInSyncCandidate);
         assert_eq!(ask(&set(&[0, 1, 2]), &all, LATER), nobody);
-        let last = Decision::Elect {
+        let unclean_election = Decision::Elect {
             master: 2,
             in_sync: BTreeSet::from([2]),
             may_lose_messages: true,
         };
-        assert_eq!(ask(&set(&[1, 2]), &all, LATER), last);
+        assert_eq!(ask(&set(&[1, 2]), &all, LATER), unclean_election);
         all.insert(1, heartbeat(1));
         assert_eq!(ask(&set(&[0, 1, 2]), &all, LATER), elect(1, &[1]));
     }
@@ -434,29 +442,31 @@ mod tests {
         assert_eq!(decide(&set, &all, LATER, (None, true)), elect_unclean(1));
     }
 
-    fn any_heard() -> impl Strategy<Value = Heartbeat> {
+    fn any_heartbeat() -> impl Strategy<Value = Heartbeat> {
         let numbers = (0..12_000_i64, 5..9_i64, 5..9_i64, 0..4_i64);
-        (numbers, any::<[bool; 2]>(), 0..8_u8).prop_map(|(numbers, [again, intact], rare)| {
-            let (ago, epoch, log_epoch, log_end) = numbers;
-            Heartbeat {
-                at_ms: LATER.now - ago,
-                store: if ago % 7 == 0 { "other" } else { "s" }.into(),
-                epoch: if again { 0 } else { epoch },
-                newest_epoch: epoch,
-                log_epoch,
-                log_end,
-                intact,
-                electable: true,
-                leaving: rare == 0,
-                last_write_failure_ms: None,
-            }
-        })
+        (numbers, any::<[bool; 2]>(), 0..8_u8).prop_map(
+            |(numbers, [has_restarted, intact], one_of_eight)| {
+                let (age_ms, epoch, log_epoch, log_end) = numbers;
+                Heartbeat {
+                    at_ms: LATER.now - age_ms,
+                    store: if age_ms % 7 == 0 { "other" } else { "s" }.into(),
+                    epoch: if has_restarted { 0 } else { epoch },
+                    newest_epoch: epoch,
+                    log_epoch,
+                    log_end,
+                    intact,
+                    electable: true,
+                    leaving: one_of_eight == 0,
+                    last_write_failure_ms: None,
+                }
+            },
+        )
     }
 
     proptest! {
         #[test]
         fn the_elected_broker_is_alive_and_has_all_messages(
-            all in prop::collection::btree_map(0..5_i64, any_heard(), 0..5),
+            all in prop::collection::btree_map(0..5_i64, any_heartbeat(), 0..5),
             in_sync in prop::collection::btree_set(0..4_i64, 1..4),
             master in prop::option::of(0..4_i64),
             listening_since in 0..60_000_i64,
@@ -465,28 +475,29 @@ mod tests {
             let mut set = set(&in_sync.iter().copied().collect::<Vec<_>>());
             set.master = master.filter(|master| in_sync.contains(master));
             let times = ElectionTimes { listening_since, elected_at, ..LATER };
-            let is_there = |id: &i64| all.get(id).is_some_and(|heartbeat| {
+            let is_alive = |id: &i64| all.get(id).is_some_and(|heartbeat| {
                 heartbeat.store == "s" && !heartbeat.leaving && LATER.now - heartbeat.at_ms <= HEARTBEAT_TIMEOUT_MS
             });
-            let alive: Vec<i64> = in_sync.iter().copied().filter(is_there).collect();
-            let intact = alive.iter().any(|id| all[id].intact);
+            let alive: Vec<i64> = in_sync.iter().copied().filter(is_alive).collect();
+            let is_any_intact = alive.iter().any(|id| all[id].intact);
             match ask(&set, &all, times) {
-                Decision::Elect { master, in_sync: new, may_lose_messages } => {
-                    prop_assert!(new.contains(&master) && new.iter().all(is_there));
-                    prop_assert!(may_lose_messages || new.is_subset(&in_sync));
-                    prop_assert_eq!(may_lose_messages, !intact);
+                Decision::Elect { master, in_sync: new_in_sync, may_lose_messages } => {
+                    prop_assert!(new_in_sync.contains(&master) && new_in_sync.iter().all(is_alive));
+                    prop_assert!(may_lose_messages || new_in_sync.is_subset(&in_sync));
+                    prop_assert_eq!(may_lose_messages, !is_any_intact);
                     prop_assert!(!may_lose_messages || alive.len() == in_sync.len());
-                    // A master that did not take its place is passed over, whatever it has.
-                    let more = |id: &i64| {
+                    // A master that did not assume its role is passed over, however long its log is.
+                    let has_longer_log = |id: &i64| {
                         set.master != Some(*id) && log_position(&all[id]) > log_position(&all[&master])
                     };
-                    prop_assert!(!alive.iter().any(|id| more(id) && (all[id].intact || may_lose_messages)));
-                    let old = set.master.filter(is_there);
-                    prop_assert!(old.is_none_or(|old| all[&old].epoch != set.epoch), "a healthy master");
+                    let is_better = |id: &i64| has_longer_log(id) && (all[id].intact || may_lose_messages);
+                    prop_assert!(!alive.iter().any(is_better));
+                    let old = set.master.filter(is_alive);
+                    prop_assert!(old.is_none_or(|old| all[&old].epoch != set.epoch), "a healthy master was replaced");
                 }
-                Decision::NoCandidate(_) => prop_assert!(!intact && alive.len() < in_sync.len()),
+                Decision::NoCandidate(_) => prop_assert!(!is_any_intact && alive.len() < in_sync.len()),
                 Decision::Wait => {
-                    let healthy = set.master.is_some_and(|old| is_there(&old) && all[&old].epoch == set.epoch);
+                    let healthy = set.master.is_some_and(|old| is_alive(&old) && all[&old].epoch == set.epoch);
                     let early = LATER.now - listening_since.max(elected_at) <= HEARTBEAT_TIMEOUT_MS;
                     prop_assert!(healthy || early);
                 }

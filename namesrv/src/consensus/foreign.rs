@@ -22,11 +22,11 @@ type Members = BTreeMap<u64, ServerIdentity>;
 
 impl Consensus {
     /// Whether this name server's Raft group has at most half of all name servers, so that the rest may form another
-    /// group. The total is the number of configured peers, or `listed` (the length of a broker's name server list) if
-    /// that is larger.
-    pub(super) fn is_minority_of(&self, listed: usize) -> bool {
-        let all = listed.max(self.peers.ids().count());
-        (1..=all / 2).contains(&self.voter_count())
+    /// group. The total is the number of configured peers, or `broker_list_len` (the length of a broker's name server
+    /// list) if that is larger.
+    pub(super) fn is_minority_of(&self, broker_list_len: usize) -> bool {
+        let total = broker_list_len.max(self.peers.ids().count());
+        (1..=total / 2).contains(&self.voter_count())
     }
 
     /// The number of voters in this name server's Raft group. It is 0 until the group forms, a moment after Raft has
@@ -112,7 +112,7 @@ mod tests {
         (0..size).map(|id| (id, ServerIdentity::new())).collect()
     }
 
-    fn rival_among(local_group: &Members, others: &[&Members]) -> Option<ServerId> {
+    fn superseding_peer_among(local_group: &Members, others: &[&Members]) -> Option<ServerId> {
         let groups = (1..).zip(others);
         let groups = groups.map(|(id, group)| (ServerId(id), Members::clone(group)));
         superseding_peer(local_group, &groups.collect(), 3)
@@ -121,14 +121,14 @@ mod tests {
     #[test]
     fn only_the_name_server_of_the_lesser_group_stops() {
         let (real, alone, other_cluster) = (group(3), group(1), group(3));
-        assert_eq!(rival_among(&alone, &[&real]), Some(ServerId(1)));
+        assert_eq!(superseding_peer_among(&alone, &[&real]), Some(ServerId(1)));
         assert_eq!(
-            rival_among(&other_cluster, &[&real, &real]),
+            superseding_peer_among(&other_cluster, &[&real, &real]),
             Some(ServerId(1))
         );
         for intruder in [&alone, &other_cluster] {
-            assert_eq!(rival_among(&real, &[intruder, &real]), None);
-            assert_eq!(rival_among(&real, &[intruder]), None);
+            assert_eq!(superseding_peer_among(&real, &[intruder, &real]), None);
+            assert_eq!(superseding_peer_among(&real, &[intruder]), None);
         }
     }
 
@@ -136,6 +136,6 @@ mod tests {
     fn a_group_that_has_grown_is_not_foreign() {
         let grown = group(3);
         let before = grown.clone().into_iter().take(1).collect();
-        assert_eq!(rival_among(&before, &[&grown, &grown]), None);
+        assert_eq!(superseding_peer_among(&before, &[&grown, &grown]), None);
     }
 }

@@ -100,7 +100,7 @@ impl MemberHealth {
             ),
         ]
         .into_iter()
-        .find_map(|(has_it, text)| has_it.then_some(text))
+        .find_map(|(applies, text)| applies.then_some(text))
     }
 
     /// The health after a heartbeat. `others` are the sync times of the other healthy members. `has_successor` means
@@ -196,12 +196,12 @@ impl Brokers {
         };
         let before = broker.health;
         broker.health = before.updated(sample, &others, has_successor, now);
-        let Some(sickness) = broker.health.problem(now) else {
+        let Some(problem) = broker.health.problem(now) else {
             return false;
         };
-        if before.problem(now) != Some(sickness) {
+        if before.problem(now) != Some(problem) {
             let address = report.broker_addr;
-            tracing::warn!("the member of {name} at {address} is sick: {sickness}");
+            tracing::warn!("the member of {name} at {address} is sick: {problem}");
         }
         broker.heartbeat.last_write_failure_ms = Some(now);
         // `record_write_failure` returns whether the member is master and another broker can replace it.
@@ -214,10 +214,10 @@ impl Brokers {
             let affected = members.filter(|(_, broker)| is_affected(&broker.health, now));
             affected.map(|(id, _)| *id).collect()
         };
-        let mut verdict = UnhealthyMembers::default();
-        verdict.slow = ids(MemberHealth::is_slow);
-        verdict.unreachable = ids(MemberHealth::is_unreachable);
-        verdict
+        let mut unhealthy = UnhealthyMembers::default();
+        unhealthy.slow = ids(MemberHealth::is_slow);
+        unhealthy.unreachable = ids(MemberHealth::is_unreachable);
+        unhealthy
     }
 
     /// The in-sync slaves that could replace an unhealthy master now.
@@ -228,8 +228,8 @@ impl Brokers {
         now: i64,
     ) -> impl Iterator<Item = (i64, &'b Broker)> {
         live_members(set, brokers, now).filter(move |(id, broker)| {
-            let follows = set.master != Some(*id) && broker.heartbeat.epoch == set.epoch;
-            follows
+            let follows_master = set.master != Some(*id) && broker.heartbeat.epoch == set.epoch;
+            follows_master
                 && set.in_sync.contains(id)
                 && broker.heartbeat.intact
                 && !broker.health.has_stalled_recently(now)
@@ -254,7 +254,8 @@ impl Brokers {
         let successors = successors
             .map(|(id, slave)| (id, &slave.heartbeat))
             .collect();
-        let mut decision = elect_successor(set, &successors, None);
+        let stuck_master = None;
+        let mut decision = elect_successor(set, &successors, stuck_master);
         let Decision::Elect { in_sync, .. } = &mut decision else {
             return None;
         };

@@ -182,7 +182,8 @@ impl Brokers {
         }
         // A long gap in all heartbeats means that this name server was stalled or cut off. `is_suspected` must not
         // count that time as a broker's silence.
-        if now - std::mem::replace(&mut self.last_report_ms, now) > MAX_HEARTBEAT_GAP_MS {
+        let previous_report_ms = std::mem::replace(&mut self.last_report_ms, now);
+        if now - previous_report_ms > MAX_HEARTBEAT_GAP_MS {
             self.awake_since_ms = now;
         }
         let broker = Broker {
@@ -351,11 +352,12 @@ mod tests {
             text.contains("127.0.0.1:10911") && text.contains("own brokerId"),
             "{text}"
         );
-        // The name servers know the new one already. They have only started again.
-        let known = Some("new");
-        brokers.hear(&report(0, "new"), known, 10_500).unwrap();
-        assert!(brokers.hear(&report(0, "s"), known, 10_500).is_err());
+        // The store that the Raft state has committed wins, even against a live one.
+        let committed = Some("new");
+        brokers.hear(&report(0, "new"), committed, 10_500).unwrap();
+        assert!(brokers.hear(&report(0, "s"), committed, 10_500).is_err());
         brokers.hear(&report(0, "s"), Some("s"), 10_500).unwrap();
+        // Any store may take the id once the recorded one has timed out.
         let later = 10_501 + HEARTBEAT_TIMEOUT_MS;
         brokers.hear(&report(0, "new"), None, later).unwrap();
         assert_eq!(brokers.sets["a"][&0].member.store, "new");
@@ -374,10 +376,12 @@ mod tests {
         let mut brokers = Brokers::default();
         for id in 0..MAX_MEMBERS {
             let id = i64::try_from(id).unwrap();
-            brokers.hear(&report(id, "s"), None, id).unwrap();
+            let now = id;
+            brokers.hear(&report(id, "s"), None, now).unwrap();
         }
         let next = report(-1, "s");
         assert_eq!(brokers.hear(&next, None, 5_000), Err(Refused::Full));
+        // The first ten brokers have timed out.
         brokers
             .hear(&next, None, HEARTBEAT_TIMEOUT_MS + 10)
             .unwrap();

@@ -34,6 +34,8 @@ const DAMAGED_NAME: &str = "log.corrupt";
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 const MAGIC: [u8; 4] = *b"mqRL";
 const HEADER_LEN: usize = 20;
+/// The length of the header's two checksummed numbers: the JSON's length and the synced length.
+const HEADER_FIELDS_LEN: usize = 4 + 8;
 /// Added to the compaction threshold, so that a small file is never compacted. Low in tests, to compact often.
 const COMPACTION_SLACK_BYTES: u64 = if cfg!(test) { 4 << 10 } else { 1 << 20 };
 
@@ -226,11 +228,12 @@ impl Drop for WriteInFlight<'_> {
 struct Writer {
     folder: Arc<dyn Folder>,
     file: Box<dyn LogFile>,
-    /// The offset of the next record. The file is synced up to the offset `synced`.
+    /// The offset of the next record.
     end: u64,
+    /// The file is synced up to this offset.
     synced: u64,
     compaction_threshold: u64,
-    /// Whether only the file's owner can read it.
+    /// Whether the file gets owner-only permissions, which it needs once it holds a catalog's passwords.
     is_private: bool,
     /// Set after a failed write or sync. The content on disk is then unknown.
     failure: Option<String>,
@@ -251,7 +254,7 @@ impl Log {
         let file = folder.open(FILE_NAME).map_err(io_error)?;
         let bytes = file.read().map_err(io_error)?;
         let (mut content, end) = match replay(&bytes) {
-            Ok(read) => read,
+            Ok(replayed) => replayed,
             Err(at) => {
                 // The votes cast under the old Raft id are lost, so the empty log belongs to a new incarnation.
                 let raft_id = ServerId(id).new_incarnation();
@@ -286,8 +289,8 @@ impl Log {
             }
             Some(_) => {}
         }
-        // Rewriting the file also drops torn records.
         let disk_space = DiskSpace::new(path.clone());
+        // Rewrite the file, which stores a new owner and drops torn records.
         if let Err(error) = writer.replace(&content.records()) {
             disk_space.record_if_full(error).map_err(io_error)?;
             // A full disk does not prevent the start. Clear the failure, so that the first write retries the rewrite.
@@ -412,14 +415,14 @@ impl Writer {
         for record in records {
             // Each record declares all bytes before it as synced, which holds because the whole file is synced before
             // it is renamed.
-            let before = bytes.len() as u64;
-            encode(&serde_json::to_vec(record)?, before, &mut bytes)?;
+            let synced = bytes.len() as u64;
+            encode(&serde_json::to_vec(record)?, synced, &mut bytes)?;
         }
-        let next = match self.is_private {
+        let temp_file = match self.is_private {
             true => self.folder.create_private(TEMP_NAME),
             false => self.folder.open(TEMP_NAME),
         };
-        let replaced = next.and_then(|file| {
+        let replaced = temp_file.and_then(|file| {
             file.truncate(0)?;
             file.write_at(&bytes, 0)?;
             file.sync()?;
@@ -479,7 +482,7 @@ fn replay(bytes: &[u8]) -> Result<(Content, usize), usize> {
 /// `(record, synced file length when it was written, encoded length)`.
 fn decode(bytes: &[u8]) -> Option<(Record, u64, usize)> {
     let rest = bytes.strip_prefix(&MAGIC)?;
-    let (header_fields, rest) = rest.split_at_checked(12)?;
+    let (header_fields, rest) = rest.split_at_checked(HEADER_FIELDS_LEN)?;
     let (crc, rest) = rest.split_first_chunk()?;
     let (len, synced) = header_fields.split_first_chunk()?;
     let len = usize::try_from(u32::from_be_bytes(*len)).ok()?;

@@ -50,7 +50,8 @@ struct ProblemLogger {
 
 impl ProblemLogger {
     fn record(&mut self, problem: Option<String>) {
-        if problem.is_none() || problem == self.last && problem != self.logged {
+        let is_due = problem == self.last && problem != self.logged;
+        if problem.is_none() || is_due {
             if let Some(problem) = &problem {
                 tracing::warn!("name servers do not agree yet: {problem}");
             }
@@ -329,7 +330,8 @@ impl Consensus {
         hellos: &BTreeMap<ServerId, Hello>,
     ) -> Result<(), String> {
         let servers = members_in(hellos);
-        if hellos.iter().any(|(id, hello)| hello.member(*id) != id.0) {
+        let has_new_incarnation = hellos.iter().any(|(id, hello)| hello.member(*id) != id.0);
+        if has_new_incarnation {
             check_peers_support_incarnations(hellos)?;
         }
         let members = metrics.membership_config.membership();
@@ -367,7 +369,12 @@ impl Consensus {
                     "{slot} has lost its store, and has yet to begin a new one"
                 ));
             }
-            let joined = timeout(JOIN_TIMEOUT, raft.add_learner(*id, server.clone(), false)).await;
+            let waits_for_log = false;
+            let joined = timeout(
+                JOIN_TIMEOUT,
+                raft.add_learner(*id, server.clone(), waits_for_log),
+            )
+            .await;
             joined
                 .map_err(|elapsed| elapsed.to_string())?
                 .map_err(|error| error.to_string())?;
@@ -388,7 +395,12 @@ impl Consensus {
         for change in removal.into_iter().chain([ChangeMembers::ReplaceAllVoters(
             servers.into_keys().collect(),
         )]) {
-            let changed = timeout(JOIN_TIMEOUT, raft.change_membership(change, false)).await;
+            let keeps_removed_as_learners = false;
+            let changed = timeout(
+                JOIN_TIMEOUT,
+                raft.change_membership(change, keeps_removed_as_learners),
+            )
+            .await;
             changed
                 .map_err(|elapsed| elapsed.to_string())?
                 .map_err(|error| error.to_string())?;
@@ -400,13 +412,13 @@ impl Consensus {
     /// Waits until a learner has the whole log, because a voter without it would stall commits. openraft's own wait
     /// accepts a lag of some entries, but a few large entries can be many bytes.
     async fn wait_for_learner(&self, raft: &Raft<Types>, learner: u64) -> Result<(), String> {
-        let last = self.log.read(Content::last);
+        let last_log_id = self.log.read(Content::last);
         let has_log = |metrics: &Metrics| {
             // If the leadership is lost, stop waiting: the next step fails anyway.
             metrics
                 .replication
                 .as_ref()
-                .is_none_or(|copied| copied.get(&learner) >= Some(&last))
+                .is_none_or(|last_copied| last_copied.get(&learner) >= Some(&last_log_id))
         };
         let copied = raft
             .wait(Some(JOIN_TIMEOUT))
@@ -422,9 +434,16 @@ impl Consensus {
 
     fn pending_commands(&self) -> Vec<Command> {
         let (now_ms, mut brokers) = (self.now_ms(), self.brokers.lock());
-        // The 0 says that this name server has received heartbeats since its start.
-        self.state_machine
-            .read(|sets| brokers.news(sets, now_ms, 0, self.allows_unclean_election))
+        // `now_ms` counts from this name server's start, since which it has listened for heartbeats.
+        let listening_since_ms = 0;
+        self.state_machine.read(|sets| {
+            brokers.news(
+                sets,
+                now_ms,
+                listening_since_ms,
+                self.allows_unclean_election,
+            )
+        })
     }
 
     pub(super) async fn write(&self, command: Command) -> Result<(), Refusal> {

@@ -7,7 +7,8 @@
 //! The first member in a slot (`ServerId`) has the slot's number as its Raft id, and an incarnation has a random one. A
 //! name server that has lost its log needs a new id, because it has forgotten its votes and could vote twice in a term.
 //!
-//! An *unclean* election may lose acknowledged messages. After a power cut, a broker no longer counts as intact.
+//! An *unclean* election may lose acknowledged messages. It chooses a broker that is out of sync, or that is no longer
+//! intact, as after a power cut.
 
 mod answers;
 mod campaign;
@@ -128,15 +129,15 @@ pub(crate) struct Consensus {
     started: Instant,
     /// Limits the concurrent requests, other than Raft appends and catalog requests.
     permits: Arc<Semaphore>,
-    /// Limits the concurrent Raft appends. There are many, because the leader confirms its leadership with empty
-    /// appends for catalog reads. On a slow disk, they must not crowd out votes and broker heartbeats.
+    /// Limits the concurrent Raft appends. Appends are frequent, because the leader confirms its leadership with empty
+    /// ones for catalog reads. On a slow disk, they must not crowd out votes and broker heartbeats.
     append_permits: Arc<Semaphore>,
     catalog_server: CatalogServer,
     leadership_check: tokio::sync::Mutex<Option<catalog::LeadershipCheck>>,
     stopped: CancellationToken,
     /// When the election timer was last reset, for example by a message from the leader or by granting a vote.
     election_timer_start: Mutex<Instant>,
-    /// The sets that are in doubt, as `routes.rs` defines it.
+    /// The sets whose election this name server may have missed while it has no leader. See `routes.rs`.
     sets_with_uncertain_master: ArcSwap<BTreeSet<String>>,
     /// Whether peers have order configurations that this name server has not replicated yet.
     lacks_order_configs: AtomicBool,
@@ -169,9 +170,11 @@ impl Consensus {
             Some(folder) => folder,
             None => Arc::new(open_real_folder(&path)?),
         };
-        let if_damaged = match peers.ids().count() {
-            1 => IfDamaged::Refuse,
-            _ => IfDamaged::Rejoin,
+        let is_alone = peers.ids().count() == 1;
+        let if_damaged = if is_alone {
+            IfDamaged::Refuse
+        } else {
+            IfDamaged::Rejoin
         };
         let log = Arc::new(Log::open(folder, path.clone(), id.0, if_damaged)?);
         if !checks_access && log.read(log::Content::needs_access_control) {

@@ -44,7 +44,7 @@ pub(super) const CONFIRMED_FIELD: &str = "confirmedIndex";
 
 const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The answer to `step::HELLO`.
+/// The answer to `step::HELLO`, in which a name server describes itself.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Hello {
     pub(super) server: ServerIdentity,
@@ -209,7 +209,8 @@ impl Network {
     }
 
     fn record_outcome(&self, member: u64, failure: Option<&PeerCallError>) {
-        let (to, mut unresponsive) = (ServerId::from_raft_id(member), self.unresponsive.lock());
+        let to = ServerId::from_raft_id(member);
+        let mut unresponsive = self.unresponsive.lock();
         match failure {
             Some(failure) if unresponsive.insert(member) => {
                 tracing::warn!("name server {to} does not agree: {failure}");

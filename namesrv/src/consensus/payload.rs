@@ -21,6 +21,7 @@ pub(crate) enum AnyCommand {
     Catalog(CatalogCommand),
 }
 
+/// Why a command for a broker set or for a catalog changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub(crate) enum NotApplied {
     #[error(transparent)]

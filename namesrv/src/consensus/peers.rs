@@ -11,7 +11,8 @@ pub const MAX_PEERS: usize = 9;
 const INCARNATION_FLAG: u64 = 1 << 63;
 const SLOT_MASK: u64 = u32::MAX as u64;
 
-/// The id of a name server: `n` and a number, as in the examples of RocketMQ 5.x.
+/// A name server's slot: `n` and a number, as in the examples of RocketMQ 5.x. The number is also the Raft id of the
+/// slot's first member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ServerId(pub u64);
 
@@ -19,8 +20,10 @@ impl ServerId {
     /// Parses an id such as `n0`.
     pub fn parse(text: &str) -> Option<Self> {
         let number = text.trim().strip_prefix('n')?;
-        let digits = number.bytes().all(|byte| byte.is_ascii_digit());
-        digits.then(|| number.parse().ok().map(Self)).flatten()
+        let is_all_digits = number.bytes().all(|byte| byte.is_ascii_digit());
+        is_all_digits
+            .then(|| number.parse().ok().map(Self))
+            .flatten()
     }
 
     pub(super) fn from_raft_id(raft_id: u64) -> Self {
@@ -34,7 +37,7 @@ impl ServerId {
 
     /// A new random Raft id for this slot. `None` if the slot does not fit in 32 bits.
     pub(super) fn new_incarnation(self) -> Option<u64> {
-        (self.0 <= SLOT_MASK).then(|| INCARNATION_FLAG | fastrand::u64(..) & !SLOT_MASK | self.0)
+        (self.0 <= SLOT_MASK).then(|| INCARNATION_FLAG | (fastrand::u64(..) & !SLOT_MASK) | self.0)
     }
 }
 
@@ -138,7 +141,7 @@ mod tests {
 
     #[test]
     fn an_invalid_list_is_refused_with_the_reason() {
-        for (list, part) in [
+        for (list, expected_text) in [
             ("", "all name servers"),
             ("127.0.0.1:9876", "not `127.0.0.1:9876`"),
             ("a-127.0.0.1:9876", "not `a-127.0.0.1:9876`"),
@@ -148,7 +151,7 @@ mod tests {
             ("n0-a:1;n1-a:1", "not both n0 and n1"),
         ] {
             let error = Peers::parse(list).unwrap_err();
-            assert!(error.contains(part), "{list}: {error}");
+            assert!(error.contains(expected_text), "{list}: {error}");
         }
         let many: String = (0..10).map(|id| format!("n{id}-a:{};", id + 1)).collect();
         assert!(Peers::parse(&many).unwrap_err().contains("at most 9"));

@@ -53,7 +53,8 @@ impl Consensus {
         if local_membership.nodes().next().is_none() {
             // The log is empty. If this name server still has the slot's original Raft id, it has lost its log. A new
             // incarnation, in contrast, just waits until the leader adds it.
-            return (self.raft_id == self.id.0).then_some(RejoinReason::LostLog);
+            let has_original_raft_id = self.raft_id == self.id.0;
+            return has_original_raft_id.then_some(RejoinReason::LostLog);
         }
         // This member was replaced only if both memberships are of the same Raft group and the leader's membership is
         // the newer one. An older membership may come from a deposed leader that never learned of this member.
@@ -64,8 +65,8 @@ impl Consensus {
             .then_some(RejoinReason::Replaced)
     }
 
-    /// Whether this member's log ends before `acknowledged_index`, which it has acknowledged to the leader that sent
-    /// `append`. Returns `false` if there is a later leader, which may have truncated the log.
+    /// Whether this member's log ends before `acknowledged_index`, up to which the member has acknowledged entries to
+    /// the leader that sent `append`. Returns `false` if there is a later leader, which may have truncated the log.
     pub(super) fn has_lost_entries(
         &self,
         append: &AppendEntriesRequest<Types>,

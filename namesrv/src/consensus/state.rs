@@ -143,9 +143,9 @@ impl Sets {
         }
         match command.change {
             Change::Member { id, member } => {
-                let known = set.members.contains_key(&id);
+                let is_known = set.members.contains_key(&id);
                 let total_members = || self.0.values().map(|set| set.members.len()).sum::<usize>();
-                if !known && total_members() >= MAX_MEMBERS {
+                if !is_known && total_members() >= MAX_MEMBERS {
                     return Err(Void::Full);
                 }
                 let texts = [&command.set, &member.store, &member.addr, &member.ha_addr];
@@ -257,21 +257,22 @@ mod tests {
     }
 
     proptest! {
-        /// Some commands are by an author that saw an older state.
+        /// About one command in four is based on a state from the history of its set, which may be outdated.
         #[test]
         fn a_command_keeps_all_rules_or_changes_nothing(
             steps in prop::collection::vec((0..2_u8, any::<prop::sample::Index>(), change()), 1..60)
         ) {
             let mut sets = Sets::default();
-            let mut seen = [vec![(0, 0)], vec![(0, 0)]];
-            for (name, old, change) in steps {
-                let seen = &mut seen[usize::from(name)];
-                let last = *seen.last().unwrap();
-                let (epoch, version) = if old.index(4) == 0 { *old.get(seen) } else { last };
-                let set = format!("broker-{name}");
+            // For each of the two sets, every (epoch, version) that it has had.
+            let mut histories = [vec![(0, 0)], vec![(0, 0)]];
+            for (set_number, random, change) in steps {
+                let history = &mut histories[usize::from(set_number)];
+                let last = *history.last().unwrap();
+                let (epoch, version) = if random.index(4) == 0 { *random.get(history) } else { last };
+                let set = format!("broker-{set_number}");
                 let before = sets.clone();
-                let done = sets.apply(Command { set: set.clone(), epoch, version, change: change.clone() });
-                if done.is_err() {
+                let outcome = sets.apply(Command { set: set.clone(), epoch, version, change: change.clone() });
+                if outcome.is_err() {
                     prop_assert_eq!(&sets, &before);
                     continue;
                 }
@@ -285,10 +286,10 @@ mod tests {
                     prop_assert!(now.epoch > was.epoch, "two masters in one epoch");
                 }
                 prop_assert!(now.epoch >= was.epoch);
-                prop_assert_eq!(now.version > was.version,
-                    now.in_sync != was.in_sync || !matches!(change, Change::Member { .. })
-                    || was.members.iter().any(|(id, old)| now.members[id].store != old.store));
-                seen.push((now.epoch, now.version));
+                let needs_new_version = now.in_sync != was.in_sync || !matches!(change, Change::Member { .. })
+                    || was.members.iter().any(|(id, old)| now.members[id].store != old.store);
+                prop_assert_eq!(now.version > was.version, needs_new_version);
+                history.push((now.epoch, now.version));
             }
         }
     }
@@ -337,6 +338,7 @@ mod tests {
         for wrong in ["x".repeat(MAX_TEXT + 1).as_str(), "", "a\nb"] {
             assert_eq!(join(&mut sets, wrong, 0, member(0)), Err(Void::Text));
         }
+        // JSON escapes these characters, so each takes two bytes.
         let widest = Member {
             store: "\\".repeat(MAX_TEXT),
             addr: "\"".repeat(MAX_TEXT),

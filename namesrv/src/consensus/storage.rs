@@ -24,6 +24,9 @@ use crate::catalog::Catalogs;
 
 type RaftStorageError = StorageError<u64>;
 
+const WITH_FSYNC: bool = true;
+const WITHOUT_FSYNC: bool = false;
+
 /// An AppendEntries request takes no further entry once it is this large, because the follower must store it within
 /// openraft's timeout of 375 ms.
 const FULL_APPEND_BYTES: usize = 64 << 10;
@@ -34,9 +37,9 @@ pub(super) struct Storage {
     /// Whether a purge waits for the snapshot that replaces its entries. openraft's test suite purges without a
     /// snapshot.
     pub(super) awaits_snapshots: bool,
-    /// This member's Raft id, if it has peers. After a restart, the storage reports a former leader as a candidate, so
-    /// that it has to win another term. Otherwise openraft would let it resume its term, and a leader whose disk was
-    /// restored from an older copy would reuse the ids of committed entries.
+    /// This member's Raft id, if it has peers. If this member was the leader before a restart, `read_vote` reports it
+    /// as a candidate, so that it has to win another term. Otherwise openraft would let it resume its term, and a
+    /// leader whose disk was restored from an older copy would reuse the ids of committed entries.
     pub(super) forgets_victory_of: Option<u64>,
 }
 
@@ -92,7 +95,7 @@ impl RaftLogStorage<Types> for Storage {
     }
 
     async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), RaftStorageError> {
-        self.write(vec![Record::Vote(*vote)], true).await
+        self.write(vec![Record::Vote(*vote)], WITH_FSYNC).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, RaftStorageError> {
@@ -107,8 +110,9 @@ impl RaftLogStorage<Types> for Storage {
         &mut self,
         committed: Option<LogId<u64>>,
     ) -> Result<(), RaftStorageError> {
-        // No fsync: if the commit index is lost, the leader sends it again.
-        self.write(vec![Record::Committed(committed)], false).await
+        // If the commit index is lost, the leader sends it again.
+        self.write(vec![Record::Committed(committed)], WITHOUT_FSYNC)
+            .await
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId<u64>>, RaftStorageError> {
@@ -125,13 +129,14 @@ impl RaftLogStorage<Types> for Storage {
         I::IntoIter: OptionalSend,
     {
         let records = entries.into_iter().map(Record::Entry).collect();
-        self.write(records, true).await?;
+        self.write(records, WITH_FSYNC).await?;
         flushed.log_io_completed(Ok(()));
         Ok(())
     }
 
     async fn truncate(&mut self, from: LogId<u64>) -> Result<(), RaftStorageError> {
-        self.write(vec![Record::Truncate(from.index)], true).await
+        self.write(vec![Record::Truncate(from.index)], WITH_FSYNC)
+            .await
     }
 
     async fn purge(&mut self, to: LogId<u64>) -> Result<(), RaftStorageError> {
@@ -141,9 +146,9 @@ impl RaftLogStorage<Types> for Storage {
             tokio::time::sleep(Duration::from_millis(10)).await;
             // An empty write fails if an earlier write has failed. That ends the wait if the snapshot could not be
             // saved.
-            self.write(Vec::new(), false).await?;
+            self.write(Vec::new(), WITHOUT_FSYNC).await?;
         }
-        self.write(vec![Record::Purge(to)], true).await
+        self.write(vec![Record::Purge(to)], WITH_FSYNC).await
     }
 }
 
@@ -225,7 +230,7 @@ impl StateMachine {
     ) -> Result<(), RaftStorageError> {
         let written = self
             .log
-            .write_in_thread(vec![Record::Snapshot(meta, state)], true)
+            .write_in_thread(vec![Record::Snapshot(meta, state)], WITH_FSYNC)
             .await;
         written.map_err(|error| StorageIOError::write_snapshot(None, &error).into())
     }

@@ -77,12 +77,12 @@ impl Brokers {
     /// If this name server is itself stalled or cut off, all brokers seem silent. So a broker's silence counts only
     /// while heartbeats of other brokers arrive, that is, from `awake_since_ms` to `last_report_ms`.
     pub(super) fn is_suspected(&self, broker: &Broker) -> bool {
-        let passed_since = |then: i64| self.last_report_ms - then.max(self.awake_since_ms);
+        let counted_ms_since = |then: i64| self.last_report_ms - then.max(self.awake_since_ms);
         broker.failover_watch.is_some_and(|watch| {
-            passed_since(broker.heartbeat.at_ms) > watch.allowed_silence_ms
+            counted_ms_since(broker.heartbeat.at_ms) > watch.allowed_silence_ms
                 || watch
                     .closed_ms
-                    .is_some_and(|closed| passed_since(closed) > RECONNECT_MS)
+                    .is_some_and(|closed| counted_ms_since(closed) > RECONNECT_MS)
         })
     }
 
@@ -123,19 +123,19 @@ impl Brokers {
         let others: Vec<_> = live_members(set, brokers, now)
             .filter(|(id, broker)| Some(*id) != set.master && !self.is_suspected(broker))
             .collect();
-        // The new master needs a slave to replicate to, normally a second member of the new in-sync set. A *standby*
-        // will do too: a member that is out of sync only because its disk is slow. A standby still replicates, and a
-        // master with too few slaves takes it back into the in-sync set.
-        let has_standby =
+        // The new master needs a slave to replicate to, normally a second member of the new in-sync set. A member
+        // that is out of sync only because its disk is slow will do too. Such a member still replicates, and a master
+        // with too few slaves takes it back into the in-sync set.
+        let has_slow_slave =
             others.len() > 1 && others.iter().any(|(_, slave)| slave.health.is_slow(now));
-        let others = others
+        let heartbeats = others
             .iter()
             .map(|(id, slave)| (*id, &slave.heartbeat))
             .collect();
-        let decision = elect_successor(set, &others, None);
+        let decision = elect_successor(set, &heartbeats, None);
         matches!(
             &decision,
-            Decision::Elect { in_sync, may_lose_messages: false, .. } if in_sync.len() > 1 || has_standby
+            Decision::Elect { in_sync, may_lose_messages: false, .. } if in_sync.len() > 1 || has_slow_slave
         )
         .then_some(decision)
     }
@@ -145,6 +145,8 @@ impl Brokers {
 mod tests {
     use super::*;
     use crate::consensus::fixtures::{heartbeat_of, set_of_three};
+
+    const ALLOWED_SILENCE_MS: i64 = 1500;
 
     /// Broker 0 is master. All three have reported at the time 0, each on the connection with its id.
     struct Scene {
@@ -162,13 +164,14 @@ mod tests {
             scene
         }
 
-        /// These brokers report every 100 ms.
+        /// The brokers `ids` report every 100 ms during `times`. Returns whether the master is then to be replaced.
         fn elects_after(&mut self, ids: &[i64], times: std::ops::RangeInclusive<i64>) -> bool {
             for now in times.clone().step_by(100) {
                 for &broker_id in ids {
                     let report = heartbeat_of(broker_id, 1);
                     self.brokers.hear(&report, None, now).unwrap();
-                    self.brokers.watch(&report, 1500, broker_id as u64);
+                    self.brokers
+                        .watch(&report, ALLOWED_SILENCE_MS, broker_id as u64);
                 }
             }
             self.brokers
@@ -197,7 +200,8 @@ mod tests {
     #[test]
     fn a_closed_connection_counts_unless_the_master_reports_again() {
         let mut scene = Scene::new();
-        scene.brokers.connection_closed(0, 0);
+        let (master_connection, now) = (0, 0);
+        scene.brokers.connection_closed(master_connection, now);
         assert!(!scene.elects_after(&[1, 2], 0..=300));
         assert!(scene.elects_after(&[1, 2], 400..=400));
         assert!(!scene.elects_after(&[0], 400..=400));
@@ -205,6 +209,7 @@ mod tests {
 
     #[test]
     fn a_name_server_discounts_its_own_stall() {
+        // No heartbeat arrives between 0 and 3000 ms, so the master's silence counts from 3000 ms.
         assert!(!Scene::new().elects_after(&[1, 2], 3000..=4500));
         assert!(Scene::new().elects_after(&[1, 2], 3000..=4600));
     }

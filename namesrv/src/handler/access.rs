@@ -133,7 +133,7 @@ impl State {
             access.poll();
         }
         let source = source_of(connection);
-        let checked = Request {
+        let acl_request = Request {
             code: request.code,
             fields: || request.ext.iter(),
             body: &request.body,
@@ -142,7 +142,7 @@ impl State {
         // No rights on topics or groups are needed: the request code alone decides.
         let needs: [Need<'_>; 0] = [];
         access
-            .check_via(&checked, source.gateway_client, needs)
+            .check_via(&acl_request, source.gateway_client, needs)
             .map(drop)
     }
 
@@ -196,7 +196,7 @@ impl State {
             .map_err(|error| Refusal::With(AclError::CODE, error.remark()))
     }
 
-    /// Requires an admin's signature. An address whitelist is not enough, because a catalog holds passwords.
+    /// Requires an admin's signature. A white list of addresses is not enough, because a catalog holds passwords.
     pub(super) fn check_catalog_access(
         &self,
         request: &Command,

@@ -59,9 +59,10 @@ impl State {
                 tracing::warn!("registration of {broker} at {addr} refused: {refused}");
                 Refusal::error(refused)
             })?;
+        let is_elected_master = header.broker_id == 0 && request.ext.contains(MASTER_EPOCH);
         // Until it learned of its election, this master registered under its configured id, which may have displaced a
         // slave.
-        if header.broker_id == 0 && request.ext.contains(MASTER_EPOCH) {
+        if is_elected_master {
             registry.restore_displaced_slave(header.broker_name, header.broker_addr);
         }
         self.record_fingerprint(header.broker_addr, request, &registry);
@@ -130,6 +131,7 @@ impl State {
         header: &RegisterBrokerRequest<'_>,
         registry: &Registry,
     ) -> Option<String> {
+        // `data` returns a copy, so `remove` does not change the registry.
         let previous_master = self
             .view
             .directory()
@@ -193,8 +195,9 @@ impl State {
                 ""
             }
         );
-        // `true`: this stop is planned, so a broker set that loses its last address causes no warning.
-        log_changes_with(&changes, true);
+        // A planned stop causes no warning, even if the set loses its last broker.
+        let is_planned_stop = true;
+        log_changes_with(&changes, is_planned_stop);
         Ok(success(request))
     }
 
@@ -270,13 +273,13 @@ impl State {
         lock_mode: LockMode,
     ) -> HandlerResult {
         let header: WipeWritePermOfBrokerRequest<'_> = request.header()?;
-        let (topics, changes) = self
+        let (topic_count, changes) = self
             .registry(lock_mode)?
             .wipe_write_permission(header.broker_name);
         log_changes(&changes);
         Ok(
             success(request).with_header(&WipeWritePermOfBrokerResponse {
-                wipe_topic_count: saturating_i32(topics),
+                wipe_topic_count: saturating_i32(topic_count),
             }),
         )
     }
@@ -287,12 +290,12 @@ impl State {
         lock_mode: LockMode,
     ) -> HandlerResult {
         let header: AddWritePermOfBrokerRequest<'_> = request.header()?;
-        let (topics, changes) = self
+        let (topic_count, changes) = self
             .registry(lock_mode)?
             .add_write_permission(header.broker_name);
         log_changes(&changes);
         Ok(success(request).with_header(&AddWritePermOfBrokerResponse {
-            add_topic_count: saturating_i32(topics),
+            add_topic_count: saturating_i32(topic_count),
         }))
     }
 }

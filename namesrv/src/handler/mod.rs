@@ -47,8 +47,8 @@ const MAX_INLINE_ENTRIES: usize = 500;
 /// "system busy".
 const MAX_POSTPONED_ANSWER_BYTES: usize = 16 << 20;
 
-/// The longest time after its start for which a name server delays route lookups until the elected masters have
-/// registered. It is below the clients' timeout of 3 s.
+/// After its start, a name server delays route lookups until the elected masters have registered, but at most this
+/// long. The limit is below the clients' timeout of 3 s.
 const WARM_UP: Duration = Duration::from_millis(2_500);
 
 /// The remark that RocketMQ's clients expect with the response code `SYSTEM_BUSY`.
@@ -156,10 +156,10 @@ impl State {
     /// Removes silent brokers and closes their connections. Also forgets the sets that have been absent for too long.
     /// Waits for the registry's lock.
     pub(crate) fn remove_silent_brokers(&self) {
-        let kept_ms = self.config.get().absent_broker_keep_time.into();
+        let keep_time_ms = self.config.get().absent_broker_keep_time.into();
         self.registry
             .lock()
-            .forget_absent_sets(self.now_ms(), kept_ms);
+            .forget_absent_sets(self.now_ms(), keep_time_ms);
         let changes = self.registry.lock().scan(self.now_ms());
         for change in &changes {
             if let Change::Expired { connection, .. } = change
@@ -465,22 +465,23 @@ impl Service for Handler {
 }
 
 fn answer_all(state: &State, requests: &[Command], connection: &Connection) -> Vec<Command> {
-    let mut bytes = 0;
+    let mut answered_bytes = 0;
     let answer = |request: &Command| {
-        if bytes > MAX_POSTPONED_ANSWER_BYTES {
+        if answered_bytes > MAX_POSTPONED_ANSWER_BYTES {
             let remark = "[OVERLOAD]system busy: earlier answers on this connection are large; wait for them";
             return Command::response_to(request, response::SYSTEM_BUSY).with_remark(remark);
         }
         let answer = state.answer(request, connection, LockMode::Blocking);
         let answer = answer.unwrap_or_else(|| Command::response_to(request, response::SYSTEM_BUSY));
-        bytes += answer.body.len();
+        answered_bytes += answer.body.len();
         answer
     };
     requests.iter().map(answer).collect()
 }
 
 pub(crate) fn log_changes(changes: &[Change]) {
-    log_changes_with(changes, false);
+    let planned_stop = false;
+    log_changes_with(changes, planned_stop);
 }
 
 /// With `planned_stop`, a `BrokerDown` is expected, and is not logged as a warning.

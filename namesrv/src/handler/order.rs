@@ -65,7 +65,8 @@ impl State {
             // file, from which `migrate_orders_to_catalog` moves it later.
             Err(_) => false,
         };
-        match order.filter(|_| !is_in_catalog) {
+        let order_for_file = order.filter(|_| !is_in_catalog);
+        match order_for_file {
             Some(order) => self.kv.put(ORDER_TOPIC_CONFIG, topic, &order),
             None => self.kv.delete(ORDER_TOPIC_CONFIG, topic),
         }

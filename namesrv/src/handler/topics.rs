@@ -88,11 +88,11 @@ impl State {
             return;
         };
         for set in &mut route.broker_datas {
-            if !set.broker_addrs.contains_key(&0)
+            if !set.broker_addrs.contains_key(&MASTER_ID)
                 && consensus.can_fail_over(&set.broker_name)
                 && let Some(slave) = set.broker_addrs.values().next().cloned()
             {
-                set.broker_addrs.insert(0, slave);
+                set.broker_addrs.insert(MASTER_ID, slave);
             }
         }
     }
@@ -103,7 +103,7 @@ impl State {
         let addresses = self.master_addresses.read();
         for set in &mut route.broker_datas {
             if let Some(balancer) = addresses.get(&set.broker_name)
-                && let Some(master) = set.broker_addrs.insert(0, balancer.clone())
+                && let Some(master) = set.broker_addrs.insert(MASTER_ID, balancer.clone())
                 && let Some(servers) = route.filter_server_table.remove(&master)
             {
                 route.filter_server_table.insert(balancer.clone(), servers);

@@ -57,15 +57,16 @@ mod tests {
             absent.add_to_cluster_info(&mut info);
             info.cluster_addr_table.remove("C").unwrap_or_default()
         };
+        let (limit, retention_ms) = (2, 100);
         for name in ["a", "b", "c"] {
-            absent.add(("C".into(), name.into()), 2);
+            absent.add(("C".into(), name.into()), limit);
         }
-        absent.expire(1000, 100);
-        // It has come back, and leaves again.
-        absent.add(("C".into(), "b".into()), 2);
-        absent.expire(1099, 100);
+        absent.expire(1000, retention_ms);
+        // Set "b" has come back, and leaves again.
+        absent.add(("C".into(), "b".into()), limit);
+        absent.expire(1099, retention_ms);
         assert_eq!(names(), ["a", "b"]);
-        absent.expire(1100, 100);
+        absent.expire(1100, retention_ms);
         assert_eq!(names(), ["b"]);
     }
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use minimq_protocol::body::BrokerData;
 
 /// Broker id of a master. All other ids belong to slaves.
-pub const MASTER_ID: i64 = 0;
+pub const MASTER_ID: i64 = minimq_protocol::internal::MASTER_ID;
 
 #[derive(Debug)]
 pub struct Broker {
@@ -96,8 +96,8 @@ mod tests {
     #[test]
     fn members_and_their_generation_change_in_one_step() {
         let broker = Broker::new("a".into(), "c".into());
-        // The only member's id is the number of the change that published it.
-        let change_of_members = || broker.members().addrs.keys().sum::<i64>().unsigned_abs();
+        // Change number N publishes a single member with the id N, so the sum of the ids tells which change is seen.
+        let visible_change = || broker.members().addrs.keys().sum::<i64>().unsigned_abs();
         std::thread::scope(|threads| {
             let writer = threads.spawn(|| {
                 for id in 1..=100_000 {
@@ -109,7 +109,7 @@ mod tests {
             });
             while !writer.is_finished() {
                 let before = broker.generation();
-                let change = change_of_members();
+                let change = visible_change();
                 let after = broker.generation();
                 assert!(
                     (before..=after).contains(&change),

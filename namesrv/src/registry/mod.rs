@@ -49,7 +49,7 @@ pub struct Rules {
     pub max_name_len: usize,
     /// An address that is silent for this long is removed, ms.
     pub inactive_ms: i64,
-    /// Whether the topics missing from a registration with a new version are removed from that broker.
+    /// Whether a registration with a new version of the topic table removes the broker's topics that it does not list.
     pub mirror_deletions: bool,
 }
 
@@ -199,7 +199,7 @@ impl Registry {
 
     /// For each topic that `pick` selects, replaces each broker's queues with the result of `change`, or removes them
     /// if that is `None`. Returns the number of selected topics. The topics are collected first, so that readers are
-    /// not blocked meanwhile.
+    /// not blocked while the changes are made.
     fn change_queues(
         &mut self,
         pick: impl Fn(&str, &Route) -> bool,

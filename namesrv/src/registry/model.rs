@@ -118,7 +118,7 @@ struct Model {
 }
 
 /// Maps a small random number to a data version, so that versions differ in counter, timestamp or both.
-fn version(number: i64) -> DataVersion {
+fn version_of(number: i64) -> DataVersion {
     DataVersion {
         counter: number / 2,
         timestamp: number % 2,
@@ -167,16 +167,15 @@ impl Model {
                 names.insert((*broker).into());
                 let mut is_first_registration = !self.brokers.contains_key(*broker);
                 let new_broker = || ((*cluster).to_owned(), BTreeMap::new());
-                let addrs = &mut self
+                let (_, addrs) = self
                     .brokers
                     .entry((*broker).into())
-                    .or_insert_with(new_broker)
-                    .1;
+                    .or_insert_with(new_broker);
                 // The address may have changed its id, as a promoted slave does.
                 addrs.retain(|other_id, address| other_id == id || address != addr);
                 is_first_registration |= addrs.insert(*id, (*addr).into()).is_none();
-                let mut version = version(*number);
-                let known_version = self.live.get(*addr).map(|live| live.1);
+                let mut version = version_of(*number);
+                let known_version = self.live.get(*addr).map(|(_, known, _)| *known);
                 let has_changed = is_first_registration || known_version != Some(version);
                 // Only a master's topics go into the routes. If the version is unchanged, existing entries stay, so
                 // that a repeated registration does not undo a `Wipe`.
@@ -212,7 +211,8 @@ impl Model {
                     Some(list) => _ = self.filter_servers.insert((*addr).into(), list.clone()),
                 }
                 // A slave is told its master's address, if that master is alive.
-                let master = self.brokers[*broker].1.get(&0).cloned();
+                let (_, addrs) = &self.brokers[*broker];
+                let master = addrs.get(&0).cloned();
                 let master = master.filter(|address| *id != 0 && self.live.contains_key(address));
                 return Some((master, false));
             }
@@ -221,7 +221,7 @@ impl Model {
                 let has_newer_connection = self
                     .live
                     .get(*addr)
-                    .is_some_and(|live| live.2 > *connection);
+                    .is_some_and(|(_, _, registered_on)| registered_on > connection);
                 if !has_newer_connection {
                     self.remove(addr);
                 }
@@ -231,26 +231,31 @@ impl Model {
                 version: number,
             } => {
                 let live = self.live.get_mut(*addr);
-                let changed = live.as_ref().is_none_or(|live| live.1 != version(*number));
+                let changed = live
+                    .as_ref()
+                    .is_none_or(|(_, known, _)| *known != version_of(*number));
                 // A query with the current version also keeps the registration alive.
-                if let Some(live) = live.filter(|_| !changed) {
-                    live.0 = self.now;
+                if let Some((updated_ms, _, _)) = live.filter(|_| !changed) {
+                    *updated_ms = self.now;
                 }
                 return Some((None, changed));
             }
-            Event::Close(connection) => self.remove_where(|live| live.2 == *connection),
+            Event::Close(connection) => {
+                self.remove_where(|(_, _, registered_on)| registered_on == connection)
+            }
             Event::Scan => {
                 let now = self.now;
                 // The default of `Rules::inactive_ms`.
-                self.remove_where(|live| live.0 + 120_000 < now);
+                self.remove_where(|(updated_ms, _, _)| *updated_ms + 120_000 < now);
             }
             Event::Wipe(broker) => self.set_perm(broker, |perm| perm & !2),
             Event::Add(broker) => self.set_perm(broker, |perm| perm),
             Event::Delete(topic, cluster) => {
-                let none = BTreeSet::new();
-                let names = cluster.map(|cluster| self.clusters.get(cluster).unwrap_or(&none));
+                let no_brokers = BTreeSet::new();
+                let in_cluster =
+                    cluster.map(|cluster| self.clusters.get(cluster).unwrap_or(&no_brokers));
                 if let Some(brokers) = self.topics.get_mut(*topic) {
-                    brokers.retain(|name, _| names.is_some_and(|names| !names.contains(name)));
+                    brokers.retain(|name, _| in_cluster.is_some_and(|names| !names.contains(name)));
                 }
                 self.topics.retain(|_, brokers| !brokers.is_empty());
             }
@@ -259,11 +264,11 @@ impl Model {
         None
     }
 
-    fn remove_where(&mut self, gone: impl Fn(&(i64, DataVersion, u64)) -> bool) {
+    fn remove_where(&mut self, is_gone: impl Fn(&(i64, DataVersion, u64)) -> bool) {
         let addrs: Vec<String> = self
             .live
             .iter()
-            .filter(|(_, live)| gone(live))
+            .filter(|(_, live)| is_gone(live))
             .map(|(addr, _)| addr.clone())
             .collect();
         addrs.iter().for_each(|addr| self.remove(addr));
@@ -364,7 +369,7 @@ fn apply(registry: &mut Registry, event: &Event, now: i64) -> Option<(Option<Str
                 addr,
                 ha_server_addr: "ha",
                 id: *id,
-                version: version(*number),
+                version: version_of(*number),
                 topics: &topics,
                 filter_servers: filter_servers.as_deref(),
                 connection: *connection,
@@ -388,7 +393,7 @@ fn apply(registry: &mut Registry, event: &Event, now: i64) -> Option<(Option<Str
             addr,
             version: number,
         } => {
-            let (changed, _) = registry.query_data_version(addr, version(*number), now);
+            let (changed, _) = registry.query_data_version(addr, version_of(*number), now);
             return Some((None, changed));
         }
         Event::Close(connection) => _ = registry.connection_closed(*connection),
@@ -454,18 +459,18 @@ fn check_invariants(registry: &Registry) {
             "there are filter servers of {addr}, which is not alive"
         );
     }
-    let mut by_connection = BTreeSet::new();
+    let mut connected_addrs = BTreeSet::new();
     for (connection, addrs) in &registry.connections {
         assert!(!addrs.is_empty(), "connection {connection} is empty");
         for addr in addrs {
             assert_eq!(registry.live[addr].connection, *connection);
             assert!(
-                by_connection.insert(addr.clone()),
+                connected_addrs.insert(addr.clone()),
                 "{addr} belongs to two connections"
             );
         }
     }
-    assert_eq!(by_connection.len(), registry.live.len());
+    assert_eq!(connected_addrs.len(), registry.live.len());
 }
 
 proptest! {

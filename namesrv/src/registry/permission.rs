@@ -17,7 +17,8 @@ impl Registry {
                 wiped.insert(entry.key().clone());
             }
         }
-        self.set_permissions(broker, false, |_, perm| perm & !perm::WRITE)
+        let is_restored = false;
+        self.set_permissions(broker, is_restored, |_, perm| perm & !perm::WRITE)
     }
 
     /// Restores the write bits that `wipe_write_permission` cleared, and returns the same kind of result. RocketMQ
@@ -25,7 +26,8 @@ impl Registry {
     /// drained.
     pub fn add_write_permission(&mut self, broker: &str) -> (usize, Vec<Change>) {
         let wiped = self.write_wiped_topics.remove(broker).unwrap_or_default();
-        self.set_permissions(broker, true, |topic, perm| {
+        let is_restored = true;
+        self.set_permissions(broker, is_restored, |topic, perm| {
             if wiped.contains(topic) {
                 perm | perm::WRITE
             } else {
@@ -34,12 +36,11 @@ impl Registry {
         })
     }
 
-    /// `new_perm` gets the topic and its old permission. `write` only labels the returned `Change`: `true` for
-    /// restored, `false` for removed.
+    /// `new_perm` gets the topic and its old permission. `is_restored` only labels the returned `Change`.
     fn set_permissions(
         &mut self,
         broker: &str,
-        write: bool,
+        is_restored: bool,
         new_perm: impl Fn(&str, i32) -> i32,
     ) -> (usize, Vec<Change>) {
         let topic_count = self.change_queues(
@@ -64,7 +65,7 @@ impl Registry {
             topic_count,
             vec![Change::Permission {
                 broker,
-                write,
+                write: is_restored,
                 topics: topic_count,
             }],
         )

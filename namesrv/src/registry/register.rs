@@ -110,7 +110,8 @@ impl Registry {
         registration: &Registration<'_>,
         now_ms: i64,
     ) -> Result<Registered, Refused> {
-        self.register_in_cluster(registration, false, now_ms)
+        let has_catalog = false;
+        self.register_in_cluster(registration, has_catalog, now_ms)
     }
 
     /// Like `register`. With `has_catalog`, the topics missing from a registration with a new version are removed,
@@ -123,14 +124,14 @@ impl Registry {
     ) -> Result<Registered, Refused> {
         let &Registration { addr, id, .. } = registration;
         let directory = self.view.directory();
-        let known = directory.brokers.get(registration.broker).cloned();
-        let mut members = known
+        let known_set = directory.brokers.get(registration.broker).cloned();
+        let mut members = known_set
             .as_ref()
             .map_or_else(Members::default, |broker| (*broker.members()).clone());
         // Remove this address from any other broker id, as when a slave has become master.
         members
             .addrs
-            .retain(|other, member_addr| *other == id || &**member_addr != addr);
+            .retain(|member_id, member_addr| *member_id == id || &**member_addr != addr);
         // If the set has no member with this broker id yet, ignore the version stored for the address. Otherwise a
         // slave that has become master would register with an unchanged version, and its topics would not replace the
         // known ones.
@@ -147,7 +148,7 @@ impl Registry {
 
         // Nothing below can fail.
         let addr: Arc<str> = addr.into();
-        let broker = known.unwrap_or_else(|| {
+        let broker = known_set.unwrap_or_else(|| {
             Arc::new(Broker::new(
                 registration.broker.into(),
                 registration.cluster.into(),
@@ -162,6 +163,7 @@ impl Registry {
                 to: addr.clone(),
             });
         }
+        // Remember the slave whose id this address takes, or took earlier, for `restore_displaced_slave`.
         let displaced = previous_addr
             .filter(|previous| id != MASTER_ID && *previous != addr)
             .map(|addr| DisplacedSlave { id, addr })
@@ -286,8 +288,8 @@ impl Registry {
         }
         let upper_bound = self.view.topic_count() + topics.len();
         if upper_bound > rules.max_topics {
-            let new = |topic: &&TopicConfig| !self.view.topics.contains_key(&*topic.topic_name);
-            let count = self.view.topic_count() + topics.values().filter(new).count();
+            let is_new = |topic: &&TopicConfig| !self.view.topics.contains_key(&*topic.topic_name);
+            let count = self.view.topic_count() + topics.values().filter(is_new).count();
             if count > rules.max_topics {
                 return Err(Refused::TooManyTopics {
                     count,
@@ -364,9 +366,9 @@ impl Registry {
         }
     }
 
-    /// If the version is unchanged, stores only the topics whose route lacks this broker, because a partial
-    /// registration was lost or the topic was deleted only at this name server. With `mirrors_deletions`, a complete
-    /// registration with a new version also removes the topics that it omits.
+    /// If the version is unchanged, stores only the topics whose route lacks this broker. A route can lack it after a
+    /// lost partial registration, or if the topic was deleted only at this name server. With `mirrors_deletions`, a
+    /// complete registration with a new version also removes the topics that it omits.
     fn store_topics(
         &mut self,
         broker: &Arc<Broker>,

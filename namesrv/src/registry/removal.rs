@@ -76,10 +76,10 @@ impl Registry {
         let kept = match cluster {
             None => Vec::new(),
             Some(cluster) => {
-                let Some(names) = directory.clusters.get(cluster) else {
+                let Some(cluster_sets) = directory.clusters.get(cluster) else {
                     return Vec::new();
                 };
-                let stays = |queue: &&TopicQueue| !names.contains(queue.broker.name());
+                let stays = |queue: &&TopicQueue| !cluster_sets.contains(queue.broker.name());
                 route.queues().iter().filter(stays).cloned().collect()
             }
         };
@@ -99,7 +99,7 @@ impl Registry {
         };
         self.detach_from_connection(live.connection, &addr);
         self.filter_servers.remove(&addr);
-        let mut was = Vec::new();
+        let mut registered_as = Vec::new();
         let mut brokers_without_address = Vec::new();
         for broker in self.view.directory().brokers.values() {
             let mut members = (*broker.members()).clone();
@@ -117,9 +117,12 @@ impl Registry {
             } else {
                 self.publish(broker, members);
             }
-            was.extend(ids.into_iter().map(|id| (broker.name().clone(), id)));
+            registered_as.extend(ids.into_iter().map(|id| (broker.name().clone(), id)));
         }
-        let mut changes = vec![Change::AddressDown { addr, was }];
+        let mut changes = vec![Change::AddressDown {
+            addr,
+            was: registered_as,
+        }];
         for broker in brokers_without_address {
             changes.push(self.remove_broker(&broker));
         }
@@ -131,7 +134,7 @@ impl Registry {
     fn remove_broker(&mut self, broker: &Arc<Broker>) -> Change {
         let name = broker.name();
         self.write_wiped_topics.remove(&**name);
-        let topics = self.change_queues(
+        let topic_count = self.change_queues(
             |_, route| route.queue_of(name).is_some(),
             |_, queue| (queue.broker.name() != name).then(|| queue.clone()),
         );
@@ -149,7 +152,7 @@ impl Registry {
         self.routes.sweep();
         Change::BrokerDown {
             broker: name.clone(),
-            topics,
+            topics: topic_count,
         }
     }
 }

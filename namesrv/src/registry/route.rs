@@ -85,7 +85,7 @@ pub struct Route {
 
 #[derive(Debug)]
 struct CachedBody {
-    /// The sum of the brokers' generations when `body` was encoded.
+    /// The sum of the brokers' generations (counters of their address changes) when `body` was encoded.
     generation: u64,
     body: Option<Bytes>,
 }
@@ -116,8 +116,8 @@ impl Route {
             Flavour::Standard => &self.standard,
             Flavour::Fastjson => &self.fastjson,
         };
-        // Read the generation before the members: if they change in between, the body is merely encoded again next
-        // time. The brokers' generations only grow, so an equal sum means that none has changed.
+        // Read the generation before the addresses: if an address changes in between, the body is merely encoded again
+        // next time. The brokers' generations only grow, so an equal sum means that no broker has changed.
         let generation = self.generation();
         if let Some(cached) = &*cache.load()
             && cached.generation == generation

@@ -27,7 +27,7 @@ pub struct View {
 /// Brokers and clusters at one moment.
 #[derive(Debug, Clone, Default)]
 pub struct Directory {
-    /// Brokers by name. Each has at least one address.
+    /// Broker sets by name. Each has at least one address.
     pub brokers: BTreeMap<Arc<str>, Arc<Broker>>,
     /// Broker names by cluster. Each cluster has at least one.
     pub clusters: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
@@ -53,7 +53,7 @@ impl View {
         self.topics.len()
     }
 
-    /// The present brokers and clusters.
+    /// Leaves out the absent sets.
     pub fn directory(&self) -> Arc<Directory> {
         self.directory.load_full()
     }
@@ -129,12 +129,12 @@ impl View {
             .iter()
             .flat_map(|(cluster, names)| std::iter::once(cluster).chain(names))
             .collect();
-        let addr = |broker: &Arc<Broker>| broker.members().addrs.values().next().cloned();
+        let first_addr = |broker: &Arc<Broker>| broker.members().addrs.values().next().cloned();
         TopicList {
             broker_addr: directory
                 .brokers
                 .values()
-                .find_map(addr)
+                .find_map(first_addr)
                 .map(|addr| addr.to_string()),
             topic_list: names.into_iter().map(ToString::to_string).collect(),
         }

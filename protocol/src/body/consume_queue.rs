@@ -1,5 +1,5 @@
 //! JSON bodies for inspecting the entries of a consume queue, and for validating a subscription. An entry may have an
-//! *extended entry* in a separate file, with data for filtering.
+//! *extension unit* in a separate file, with data for filtering.
 
 use super::{SubscriptionData, body};
 
@@ -11,7 +11,7 @@ body! {
         bit_map: Option<String> = "bitMap";
         /// Whether the message matches the subscription.
         eval: bool = "eval";
-        /// The extended entry as JSON text.
+        /// The extension unit as JSON text.
         extend_data_json: Option<String> = "extendDataJson";
         /// What went wrong with this entry.
         msg: Option<String> = "msg";
@@ -19,7 +19,7 @@ body! {
         physic_offset: i64 = "physicOffset";
         /// Length of the record, bytes.
         physic_size: i32 = "physicSize";
-        /// The position of the extended entry in its file if there is one, and otherwise the hash of the tag.
+        /// The position of the extension unit in its file if there is one, and otherwise the hash of the tag.
         tags_code: i64 = "tagsCode";
     }
 }

@@ -112,8 +112,8 @@ impl RegisterBrokerBody {
         for topic in wrapper.topic_config_table.values() {
             put_block(&mut out, topic_text(topic).as_bytes());
         }
-        let none = Vec::new();
-        let list = self.filter_server_list.as_ref().unwrap_or(&none);
+        let no_servers = Vec::new();
+        let list = self.filter_server_list.as_ref().unwrap_or(&no_servers);
         put_block(&mut out, &json::encode(list, Flavour::Fastjson));
         out
     }

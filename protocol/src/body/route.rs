@@ -5,10 +5,10 @@ use super::body;
 use std::collections::BTreeMap;
 
 body! {
-    /// The queues of a topic at one broker.
+    /// The queues of a topic at one broker set.
     #[derive(Eq, Hash)]
     pub struct QueueData: Standard {
-        /// Name of the broker.
+        /// The set's name.
         broker_name: String = "brokerName";
         /// Permission bits: 4 read, 2 write, 1 template for new topics.
         perm: i32 = "perm";
@@ -28,9 +28,9 @@ body! {
     pub struct BrokerData: Standard {
         /// Broker id (0 = master) → `ip:port`.
         broker_addrs: BTreeMap<i64, String> = "brokerAddrs";
-        /// Name of the broker.
+        /// The set's name.
         broker_name: String = "brokerName";
-        /// The name of the broker's cluster. RocketMQ 3.x omits it.
+        /// The name of the set's cluster. RocketMQ 3.x omits it.
         cluster: Option<String> = "cluster";
     }
 }

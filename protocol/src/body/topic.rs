@@ -69,7 +69,7 @@ impl TopicConfig {
 
 body! {
     /// All topics of a broker (Java's `TopicConfigSerializeWrapper`): the answer to `GET_ALL_TOPIC_CONFIG` (21), and
-    /// the file `topics.json`. It is also part of a registration, and before RocketMQ 3.0.11 its whole body.
+    /// the file `topics.json`. It is also part of a registration's body. Before RocketMQ 3.0.11 it was the whole body.
     #[derive(Eq)]
     pub struct TopicConfigWrapper: Fastjson, large {
         /// Version of the table.

@@ -125,7 +125,8 @@ impl Reader<'_> {
     }
 }
 
-/// Returns `span` if it is valid UTF-8, or else a copy with the invalid bytes replaced as Java does.
+/// Returns `span` if it is valid UTF-8. Otherwise stores a copy in `ext`, with the invalid bytes replaced as Java does,
+/// and returns the copy's span.
 fn ensure_utf8(head: &[u8], ext: &mut ExtFields, span: Span) -> Span {
     let bytes = &head[span.range()];
     if std::str::from_utf8(bytes).is_ok() {

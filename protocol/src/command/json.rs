@@ -32,7 +32,8 @@ struct ParseFailed;
 const MAX_DEPTH: u32 = 32;
 
 pub(crate) fn read(head: Bytes, command: &mut Command) -> std::result::Result<(), FrameError> {
-    read_header(head, command, true)
+    let use_fast_path = true;
+    read_header(head, command, use_fast_path)
 }
 
 /// Tests turn `use_fast_path` off, to compare the fast paths with the general parser.
@@ -189,8 +190,9 @@ impl Reader<'_, '_> {
     /// Reads the value of `extFields`, an object or null. If the header has `extFields` more than once, the last one
     /// counts.
     fn read_ext_fields(&mut self) -> Result<()> {
-        if self.peek() == Some(b'{') {
-            self.ext.reset(true);
+        let is_present = self.peek() == Some(b'{');
+        if is_present {
+            self.ext.reset(is_present);
             self.at += 1;
             loop {
                 self.read_compact_fields();
@@ -200,7 +202,7 @@ impl Reader<'_, '_> {
             }
         }
         match self.read_value()? {
-            None => self.ext.reset(false),
+            None => self.ext.reset(is_present),
             Some(_) => return Err(self.fail("extFields is not an object")),
         }
         Ok(())
@@ -525,6 +527,7 @@ mod tests {
             .map(|file| file.and_then(|file| std::fs::read(file.path())))
             .filter_map(|frame| {
                 let frame = frame.expect("a recorded frame");
+                // One byte for the header's encoding, where 0 is JSON, and three for its length.
                 let word = frame.get(4..8)?;
                 let len = usize::from_be_bytes([0, 0, 0, 0, 0, word[1], word[2], word[3]]);
                 (word[0] == 0).then(|| frame[8..8 + len].to_vec())
@@ -537,9 +540,9 @@ mod tests {
     #[test]
     fn the_quick_steps_read_recorded_headers_as_the_tolerant_ones_do() {
         for header in RECORDED.iter() {
-            let [use_fast_path, tolerant] = both_ways(header);
-            assert!(use_fast_path.is_ok());
-            assert_eq!(use_fast_path, tolerant, "{}", header.escape_ascii());
+            let [fast, general] = both_ways(header);
+            assert!(fast.is_ok());
+            assert_eq!(fast, general, "{}", header.escape_ascii());
         }
     }
 
@@ -596,14 +599,14 @@ mod tests {
         #[test]
         fn the_quick_steps_read_any_pieces_as_the_tolerant_ones_do(
             pieces in vec(select(&PIECES[..]), 0..24),
-            whole in any::<bool>(),
+            has_braces in any::<bool>(),
         ) {
             let mut header = pieces.concat();
-            if whole {
+            if has_braces {
                 header = [b"{", &header[..], b"}"].concat();
             }
-            let [use_fast_path, tolerant] = both_ways(&header);
-            prop_assert_eq!(use_fast_path, tolerant);
+            let [fast, general] = both_ways(&header);
+            prop_assert_eq!(fast, general);
         }
 
         #[test]
@@ -612,13 +615,13 @@ mod tests {
             damages in vec((any::<prop::sample::Index>(), select(&PIECES[..]), 0..3_usize), 1..4),
         ) {
             let mut header = which.get(&RECORDED).clone();
-            for (at, piece, removed) in damages {
+            for (at, piece, removed_len) in damages {
                 let at = at.index(header.len());
-                let end = header.len().min(at + removed);
+                let end = header.len().min(at + removed_len);
                 header.splice(at..end, piece.iter().copied());
             }
-            let [use_fast_path, tolerant] = both_ways(&header);
-            prop_assert_eq!(use_fast_path, tolerant);
+            let [fast, general] = both_ways(&header);
+            prop_assert_eq!(fast, general);
         }
     }
 }

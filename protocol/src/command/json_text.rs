@@ -53,17 +53,17 @@ impl<'h> HeaderTail<'h> {
     /// `serializeTypeCurrentRPC` before `version`.
     #[inline]
     pub(super) fn read(text: &'h [u8]) -> Option<Self> {
-        let int = |text: &'h [u8]| {
+        let split_int = |text: &'h [u8]| {
             let (number, len) = fast_int(text, 0)?;
             Some((number, text.get(len..)?))
         };
-        let (flag, rest) = int(text.strip_prefix(b",\"flag\":")?)?;
+        let (flag, rest) = split_int(text.strip_prefix(b",\"flag\":")?)?;
         let rest = rest.strip_prefix(b",\"language\":\"")?;
         let (language, rest) = rest.split_at_checked(find_quote_or_escape(rest, 0, b'"')?)?;
-        let (opaque, rest) = int(rest.strip_prefix(b"\",\"opaque\":")?)?;
+        let (opaque, rest) = split_int(rest.strip_prefix(b"\",\"opaque\":")?)?;
         let encoding = b",\"serializeTypeCurrentRPC\":\"JSON\"";
         let rest = rest.strip_prefix(encoding).unwrap_or(rest);
-        let (version, rest) = int(rest.strip_prefix(b",\"version\":")?)?;
+        let (version, rest) = split_int(rest.strip_prefix(b",\"version\":")?)?;
         (rest == b"}").then_some(Self {
             flag,
             language,
@@ -143,8 +143,8 @@ pub(super) fn parse_int(text: &[u8]) -> Option<i32> {
         _ => {}
     }
     // `f64` would also accept `inf` and `nan`.
-    let numeric = |byte: u8| !byte.is_ascii_alphabetic() || matches!(byte, b'e' | b'E');
-    if !text.bytes().all(numeric) {
+    let is_numeric = |byte: u8| !byte.is_ascii_alphabetic() || matches!(byte, b'e' | b'E');
+    if !text.bytes().all(is_numeric) {
         return None;
     }
     let number = text.parse::<f64>().ok()?.trunc();
@@ -264,14 +264,14 @@ mod tests {
         for high in digits.chars() {
             for low in digits.chars() {
                 let text = format!("\\u00{high}{low}\"");
-                let mut long = Unescaper {
+                let mut unescaper = Unescaper {
                     text: text.as_bytes(),
                     utf8_text: Some(&text),
                     at: 1,
                     quote: b'"',
                 };
-                let long = long.decode_escape().ok().filter(char::is_ascii);
-                assert_eq!(ascii_escape(text.as_bytes()), long, "{text}");
+                let expected = unescaper.decode_escape().ok().filter(char::is_ascii);
+                assert_eq!(ascii_escape(text.as_bytes()), expected, "{text}");
             }
         }
         for text in [

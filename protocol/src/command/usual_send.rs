@@ -95,20 +95,21 @@ impl UsualSend {
     #[doc(hidden)]
     pub fn read_with_texts<'f>(frame: &'f Bytes, texts: &mut FieldTexts<'f>) -> Option<Self> {
         // The frame's prefix ends with one byte for the header's encoding, and three bytes for the header's length.
-        let (&[.., encoding, len_high, len_middle, len_low], rest) =
+        let (&[.., encoding, len_high, len_middle, len_low], after_prefix) =
             frame.split_first_chunk::<PREFIX_LEN>()?;
-        let head = rest.get(..u32::from_be_bytes([0, len_high, len_middle, len_low]) as usize)?;
-        let rest = head.strip_prefix(b"{\"code\":")?;
-        let (code, len) = fast_int(rest, 0)?;
+        let header_len = u32::from_be_bytes([0, len_high, len_middle, len_low]) as usize;
+        let header = after_prefix.get(..header_len)?;
+        let rest = header.strip_prefix(b"{\"code\":")?;
+        let (code, code_len) = fast_int(rest, 0)?;
         if encoding != SerializeType::Json.byte()
             || !matches!(code, SEND_MESSAGE_V2 | SEND_BATCH_MESSAGE)
         {
             return None;
         }
-        let rest = rest.get(len..)?.strip_prefix(b",\"extFields\":{")?;
+        let rest = rest.get(code_len..)?.strip_prefix(b",\"extFields\":{")?;
         let mut fields = Fields::default();
-        let len = fields.read(simdutf8::basic::from_utf8(rest).ok()?, texts)?;
-        let tail = HeaderTail::read(rest.get(len..)?)?;
+        let fields_len = fields.read(simdutf8::basic::from_utf8(rest).ok()?, texts)?;
+        let tail = HeaderTail::read(rest.get(fields_len..)?)?;
         (tail.flag & FLAG_RESPONSE == 0).then(|| Self {
             id: RequestId {
                 opaque: tail.opaque,
@@ -118,7 +119,7 @@ impl UsualSend {
             code,
             version: tail.version,
             flag: tail.flag,
-            body: frame.slice(PREFIX_LEN + head.len()..),
+            body: frame.slice(PREFIX_LEN + header.len()..),
             fields,
             frame: frame.clone(),
         })
@@ -175,12 +176,16 @@ impl Fields {
                     FIRST_LETTER_INDEX + usize::from(letter - b'a'),
                     Some(letter),
                 ),
+                // One of the three fields of access control.
                 [b'"', ref rest @ ..] => {
-                    let is_here = |name: &&str| {
+                    let is_next_name = |name: &&str| {
                         let after = rest.strip_prefix(name.as_bytes());
                         after.is_some_and(|after| after.starts_with(b"\":\""))
                     };
-                    (NAMES[..FIRST_LETTER_INDEX].iter().position(is_here)?, None)
+                    (
+                        NAMES[..FIRST_LETTER_INDEX].iter().position(is_next_name)?,
+                        None,
+                    )
                 }
                 _ => return None,
             };

@@ -75,8 +75,9 @@ pub(super) fn head_with_ext(out: &mut BytesMut, head: &Head<'_>, ext: &ExtFields
     fill_in_prefix(out, start, head, fits);
 }
 
-/// Fills in the length field and the header word, which were reserved at `start`. If the header is too long, or a field
-/// was too long for its length prefix (`fits` is false), replaces the header with a small one that reports the error.
+/// Fills in the length field and the header word (the header's encoding and length), which were reserved at `start`. If
+/// the header is too long, or a field was too long for its length prefix (`fits` is false), replaces the header with a
+/// small one that reports the error.
 fn fill_in_prefix(out: &mut BytesMut, start: usize, head: &Head<'_>, fits: bool) {
     let header_len = out.len() - start - PREFIX_LEN;
     if !fits || header_len > MAX_HEADER_LEN {
@@ -310,7 +311,7 @@ fn put_escaped(out: &mut BytesMut, text: &str) {
 
 /// The position of the first byte that must be escaped. Tests eight bytes at a time.
 fn first_escaped(text: &[u8]) -> Option<usize> {
-    const ONES: u64 = u64::MAX / 255;
+    const ONES: u64 = 0x0101_0101_0101_0101;
     const HIGH: u64 = ONES << 7;
     // `any_zero`, `any_control` and `any_equal` each have a `HIGH` bit set if any of the eight bytes passes the test.
     let any_zero = |bytes: u64| bytes.wrapping_sub(ONES) & !bytes;
@@ -321,9 +322,9 @@ fn first_escaped(text: &[u8]) -> Option<usize> {
         (any_control | any_equal(b'"') | any_equal(b'\\') | any_equal(0x7F)) & HIGH == 0
     };
     let (chunks, _) = text.as_chunks::<8>();
-    let clean = 8 * chunks.iter().take_while(|chunk| is_clean(chunk)).count();
+    let clean_len = 8 * chunks.iter().take_while(|chunk| is_clean(chunk)).count();
     let needs_escape = |byte: &u8| matches!(byte, b'"' | b'\\' | 0..0x20 | 0x7F);
-    Some(clean + text.get(clean..)?.iter().position(needs_escape)?)
+    Some(clean_len + text.get(clean_len..)?.iter().position(needs_escape)?)
 }
 
 struct BinarySink<'o> {
@@ -404,8 +405,12 @@ mod tests {
                 let mut text = vec![b'a'; len];
                 for at in 0..len {
                     text[at] = byte;
-                    let must = byte < 0x20 || matches!(byte, b'"' | b'\\' | 0x7F);
-                    assert_eq!(first_escaped(&text), must.then_some(at), "{byte} in {len}");
+                    let needs_escape = byte < 0x20 || matches!(byte, b'"' | b'\\' | 0x7F);
+                    assert_eq!(
+                        first_escaped(&text),
+                        needs_escape.then_some(at),
+                        "{byte} in {len}"
+                    );
                     text[at] = b'a';
                 }
                 assert_eq!(first_escaped(&text), None);

@@ -4,7 +4,7 @@ use super::header;
 
 /// A filter server sets this field in its registration if it can run deployed filters.
 pub const JUDGES: &str = "judges";
-/// Names the consumer's group when a filter server pulls for a consumer under the server's own group name.
+/// A filter server that pulls under its own group name sets this field to the group of the consumer that it serves.
 pub const FOR_GROUP: &str = "forGroup";
 
 header! {

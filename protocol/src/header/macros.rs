@@ -59,8 +59,8 @@ macro_rules! header_impl {
 ///
 /// - `@decode` builds the struct, and returns errors with `?`. It collects all raw values before it parses them, so
 ///   only the last value of a repeated field must be valid.
-/// - `@absent` gives a missing field its `or` value. Without one, an `Option` becomes `None`, and any other type is an
-///   error.
+/// - `@absent` gives a missing field its `or` value. If there is no such value, an `Option` becomes `None`, and any
+///   other type is an error.
 macro_rules! header_fields {
     (@decode $ext:ident, $name:ident, $($field:ident: $type:ty = $key:literal $(or $default:expr)?,)*) => {{
         $( let mut $field = None; )*

@@ -196,8 +196,8 @@ macro_rules! integer_field {
         impl<'a> FieldValue<'a> for $integer {
             fn read(field: &'static str, raw: Text<'a>) -> Result<Self, HeaderError> {
                 if let Some(number) = parse_short_number(raw.as_bytes()) {
-                    let read = Self::try_from(number);
-                    return read.map_err(|_| out_of_range(field, number, $expected));
+                    let converted = Self::try_from(number);
+                    return converted.map_err(|_| out_of_range(field, number, $expected));
                 }
                 let text = raw.as_str();
                 text.parse().map_err(|_| HeaderError::malformed(field, text, $expected))

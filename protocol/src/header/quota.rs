@@ -8,9 +8,9 @@ pub const RETRY_AFTER_MS: &str = "retryAfterMs";
 /// makes a request on the client's behalf. That account's quotas then apply.
 pub const FOR_ACCOUNT: &str = "forAccount";
 
-/// A frame flag on a send that is pipelined behind others. It keeps the send from overtaking one that a quota has
-/// refused: after a refusal, the broker refuses all sends with this flag until one has [`FLAG_RESUMES`]. The broker
-/// tracks this for each connection, producer group and queue. RocketMQ ignores both flags.
+/// A frame flag on a send that is pipelined behind others. It keeps the send from overtaking an earlier send that a
+/// quota has refused. After such a refusal, the broker refuses all sends with this flag until a send has
+/// [`FLAG_RESUMES`]. The broker tracks this for each connection, producer group and queue. RocketMQ ignores both flags.
 pub const FLAG_FOLLOWS: i32 = 1 << 8;
 /// A frame flag on the first retry after a quota refusal: the producer has received all refusals, and resends from its
 /// oldest refused message.

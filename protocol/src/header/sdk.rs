@@ -15,7 +15,7 @@ pub const WATCH_RIGHTS: &str = "watchRightsMillis";
 #[doc(hidden)]
 pub const EXISTING_GROUP: &str = "existingGroup";
 /// Request `DESCRIBE_FOR_SDK` (31040) with this ext field creates nothing. The body of its answer has the group's
-/// settings, for a broker that lacks the group.
+/// settings. A broker that lacks the group sends this request to other brokers.
 #[doc(hidden)]
 pub const GROUP_SETTINGS: &str = "groupSettings";
 /// The ext field with the broker's `maxMessageSize`, in the answer to request `DESCRIBE_FOR_SDK` (31040).
@@ -25,9 +25,9 @@ pub const LARGEST_BODY: &str = "maxMessageSize";
 /// client makes calls through any proxy.
 #[doc(hidden)]
 pub const SDK_CLIENT: &str = "sdkClient";
-/// A `CHANGE_MESSAGE_INVISIBLETIME` request with this ext field changes no timeout. It confirms that the batch that
-/// starts with the named message has reached the client. Without this confirmation, the broker would deliver the batch
-/// again.
+/// A `CHANGE_MESSAGE_INVISIBLETIME` request with this ext field changes no invisible time. It confirms that a batch of
+/// received messages has reached the client, and names the batch's first message. Without this confirmation, the broker
+/// would deliver the batch again.
 #[doc(hidden)]
 pub const SDK_PASSED_ON: &str = "sdkPassedOn";
 /// Marks the heartbeat of a client that has no Telemetry stream (the gRPC stream for requests to the client) at this

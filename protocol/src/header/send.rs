@@ -313,11 +313,19 @@ mod tests {
             Ok(&request)
         );
         let whole = SendMessageRequestV2(request);
+        let (code, opaque, body_len) = (crate::code::request::SEND_MESSAGE_V2, 9, 100);
         for serialize in [SerializeType::Json, SerializeType::Rocketmq] {
-            let (mut one, mut other) = (BytesMut::new(), BytesMut::new());
-            encode_request_head(&mut one, serialize, 310, 9, &whole, 100);
-            encode_request_head(&mut other, serialize, 310, 9, &filled, 100);
-            assert_eq!(one, other);
+            let (mut whole_bytes, mut filled_bytes) = (BytesMut::new(), BytesMut::new());
+            encode_request_head(&mut whole_bytes, serialize, code, opaque, &whole, body_len);
+            encode_request_head(
+                &mut filled_bytes,
+                serialize,
+                code,
+                opaque,
+                &filled,
+                body_len,
+            );
+            assert_eq!(whole_bytes, filled_bytes);
         }
     }
 }

@@ -5,8 +5,8 @@
 use super::header;
 
 /// The value of [`ListUsersRequest::reveal`] that asks for passwords. It is deliberately unusual, because a request's
-/// signature covers the values of its fields but not their names. If it were `true`, an eavesdropper could reuse the
-/// signature of any request with that value to read the passwords.
+/// signature covers the values of its fields but not their names. If the value were `true`, an eavesdropper could
+/// reuse the signature of any request with that value to read the passwords.
 pub const REVEAL_PASSWORDS: &str = "passwords of all users";
 
 header! {

@@ -31,8 +31,8 @@ pub struct Placement<'a> {
     pub queue_id: i32,
     /// The offset in that queue, or in the internal queue in which the message awaits delivery.
     pub queue_offset: i64,
-    /// Set for a duplicate: the unique key of the first copy. Empty if that key is missing, too long or has unsuitable
-    /// characters.
+    /// Set for a duplicate: the unique key of the first copy. Empty if that key is missing or too long, or has a comma
+    /// or anything but visible ASCII.
     pub first_key: Option<&'a str>,
 }
 
@@ -58,9 +58,9 @@ impl<'a> Placement<'a> {
 impl fmt::Display for Placement<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}:{}", self.queue_id, self.queue_offset)?;
-        let is_plain = |byte: u8| byte.is_ascii_graphic() && byte != b',';
+        let is_allowed = |byte: u8| byte.is_ascii_graphic() && byte != b',';
         match self.first_key {
-            Some(key) if key.len() <= MAX_KEY_LEN && key.bytes().all(is_plain) => {
+            Some(key) if key.len() <= MAX_KEY_LEN && key.bytes().all(is_allowed) => {
                 write!(out, ":{key}")
             }
             Some(_) => out.write_str(":"),
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn a_placement_leaves_out_a_key_that_would_break_the_list() {
         let long = "k".repeat(MAX_KEY_LEN + 1);
-        for (first_key, read) in [
+        for (first_key, parsed_key) in [
             (None, None),
             (Some("a:b"), Some("a:b")),
             (Some("a,b"), Some("")),
@@ -152,14 +152,15 @@ mod tests {
             assert_eq!(
                 Placement::parse(&written.to_string()),
                 Some(Placement {
-                    first_key: read,
+                    first_key: parsed_key,
                     ..written
                 })
             );
         }
     }
 
-    /// Clients and proxies of different releases must agree.
+    /// The exact count (about a third of the ids) pins the hash, on which clients and proxies of different releases
+    /// must agree.
     #[test]
     fn the_home_of_an_id_changes_only_to_a_new_set() {
         let mut moved = 0;

@@ -1,5 +1,5 @@
-//! The health problems that a server reports about itself, and the description of its deployment. A broker puts them in
-//! its runtime table; other servers put them in header fields of an answer.
+//! The health problems that a server reports about itself, and the description of its deployment. A broker puts both in
+//! its runtime table; other servers put both in header fields of an answer.
 //!
 //! A node's *peers* are the nodes of its set.
 
@@ -146,7 +146,7 @@ impl ProblemList {
         self.extend(reason.map(|reason| Problem::new(impact, kind, reason)));
     }
 
-    /// The problems that are more than warnings.
+    /// The problems that are worse than warnings.
     pub fn failures(&self) -> impl Iterator<Item = &Problem> {
         self.problems
             .iter()
@@ -228,8 +228,8 @@ mod tests {
 
     #[test]
     fn problems_of_earlier_and_later_releases_count_as_failures() {
-        let later = r#"{"problems":[{"impact":"new","kind":"new","reason":"why"}]}"#;
-        for (field, value) in [(TROUBLE, "why"), (PROBLEMS, later)] {
+        let from_later_release = r#"{"problems":[{"impact":"new","kind":"new","reason":"why"}]}"#;
+        for (field, value) in [(TROUBLE, "why"), (PROBLEMS, from_later_release)] {
             let list = ProblemList::from_fields(|name| (name == field).then_some(value));
             assert_eq!(list.failures().next().unwrap().reason, "why");
         }

@@ -46,8 +46,8 @@ body! {
         /// The number of unconsumed messages, including those delivered but not yet acknowledged.
         messages: i64 = "messages";
         queues: i32 = "queues";
-        /// The age of the oldest unconsumed message that passes the group's filter. 0 only if there is none; `None` if
-        /// unknown.
+        /// The age of the oldest unconsumed message that passes the group's filter. 0 only if there is no such message;
+        /// `None` if the age is unknown.
         time_ms: Option<i64> = "timeMillis";
     }
 }

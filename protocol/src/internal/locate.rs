@@ -152,8 +152,8 @@ pub fn original_message_key(topic: &str, record: &MessageView) -> String {
     // Strip the namespace, because an orderly Java consumer omits it when it records the original topic in a retry.
     let topic = name::without_any_namespace(topic);
     // Prefer the unique key. Without one, use the original's offset id, which copies carry in a property.
-    let first_id = record.properties().get(property::ORIGIN_MESSAGE_ID);
-    match record.unique_key().or(first_id) {
+    let original_offset_id = record.properties().get(property::ORIGIN_MESSAGE_ID);
+    match record.unique_key().or(original_offset_id) {
         Some(id) => format!("{topic}#{id}"),
         None => format!("{topic}#{}", record.message_id()),
     }

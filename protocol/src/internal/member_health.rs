@@ -16,13 +16,14 @@ pub const HUNG_AFTER_MS: i64 = 3_000;
 
 body! {
     /// The durations of the commit log's most recent fsyncs. The median and the minimum cover the last few seconds that
-    /// had fsyncs. The two *waits* cover half a minute, and say how long fsyncs hold up sends.
+    /// had fsyncs. The two *waits* cover half a minute, and estimate how long fsyncs hold up a send that arrives at a
+    /// random moment.
     #[derive(Copy, Eq)]
     #[non_exhaustive]
     pub struct SyncTimes: Standard {
         median_us: i64 = "medianMicros";
         min_us: i64 = "minMicros";
-        /// Like `wait_us`, but without the worst few stalls, which may be accidents. It falls as soon as the disk
+        /// Like `wait_us`, but without the worst few stalls, which may be one-off events. It falls as soon as the disk
         /// recovers.
         recurring_wait_us: i64 = "recurringWaitMicros";
         /// The sum of the squared durations of all fsyncs, divided by the elapsed time. The durations are squared
@@ -53,10 +54,10 @@ impl SyncTimes {
     /// two times, so a disk within the limit does not count as slow.
     #[must_use]
     pub fn tolerating(self, limit_us: i64) -> Self {
-        let if_beyond = |us| if us > limit_us { us } else { 0 };
+        let zero_if_within_limit = |us| if us > limit_us { us } else { 0 };
         Self {
-            min_us: if_beyond(self.min_us),
-            recurring_wait_us: if_beyond(self.recurring_wait_us),
+            min_us: zero_if_within_limit(self.min_us),
+            recurring_wait_us: zero_if_within_limit(self.recurring_wait_us),
             ..self
         }
     }

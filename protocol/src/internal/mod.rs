@@ -37,6 +37,9 @@ pub fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
         .ok_or_else(|| format!("\"{text}\" is not a length of time: use 500ms, 90s, 1h30m or 300d"))
 }
 
+/// The broker id of a master in routes. All other ids belong to slaves.
+pub const MASTER_ID: i64 = 0;
+
 /// Marks a `DESCRIBE_FOR_SDK` request that a proxy sends only to test whether the broker is alive. Any answer, even an
 /// error, counts as alive.
 pub const PROBE_FIELD: &str = "probe";
@@ -71,9 +74,9 @@ pub const SEEK_FIELD: &str = "seek";
 /// In `UPDATE_CONSUMER_OFFSET`: the offset comes from a consumer, not from an operator, so it may be outdated.
 pub const BY_CONSUMER_FIELD: &str = "byConsumer";
 
-/// In `QUERY_CONSUMER_OFFSET` from another broker set: a new group at that set has started with the messages stored
-/// this many ms ago. If the group is new at the receiving set too, it starts there at the same point in time. The value
-/// is an age so that the two clocks need not agree.
+/// In `QUERY_CONSUMER_OFFSET` from another broker set: a new group at the sending set has started with the messages
+/// stored this many ms ago. If the group is new at the receiving set too, it starts there at the same point in time.
+/// The value is an age so that the two clocks need not agree.
 pub const STARTED_MS_AGO_FIELD: &str = "startedMillisAgo";
 
 /// In a request for the members of a group: asks the broker to compare the members' subscriptions to this topic,

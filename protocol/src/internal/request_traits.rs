@@ -67,13 +67,13 @@ impl Trait {
 
     /// Writes the codes that have this trait to the start of `codes`, and returns their number.
     const fn fill(self, codes: &mut [i32]) -> usize {
-        let (mut all, mut count) = (request::ALL, 0);
-        while let [(code, _), rest @ ..] = all {
+        let (mut remaining, mut count) = (request::ALL, 0);
+        while let [(code, _), rest @ ..] = remaining {
             if self.applies_to(*code) {
                 codes[count] = *code;
                 count += 1;
             }
-            all = rest;
+            remaining = rest;
         }
         count
     }

@@ -33,7 +33,7 @@ pub const MAX_CACHED_MODULES: usize = 64;
 /// A message property, set when the message becomes a dead letter because a filter failed on it. The value is the
 /// message's attempt count at that time.
 ///
-/// Later copies of the message inherit the property, so it shows that the filter caused the latest failure only if it
+/// Later copies of the message inherit the property. So the filter caused a copy's latest failure only if the value
 /// equals the copy's attempt count. Otherwise the message has since been delivered to a consumer.
 pub const FILTER_FAILED_AT: &str = "FILTER_FAILED_AT_ATTEMPT";
 
@@ -41,9 +41,10 @@ pub const FILTER_FAILED_AT: &str = "FILTER_FAILED_AT_ATTEMPT";
 pub fn append_without_body(message: &MessageView, out: &mut Vec<u8>) {
     let raw = message.raw();
     let body_len = message.body().len();
-    let size = (raw.len() - body_len) as u32;
-    out.extend_from_slice(&size.to_be_bytes());
+    let size_without_body = (raw.len() - body_len) as u32;
+    out.extend_from_slice(&size_without_body.to_be_bytes());
     out.extend_from_slice(&raw[MAGIC_AT..body_len_at(message.sys_flag())]);
-    out.extend_from_slice(&0_u32.to_be_bytes());
+    let empty_body_len = 0_u32;
+    out.extend_from_slice(&empty_body_len.to_be_bytes());
     out.extend_from_slice(&raw[body_at(message.sys_flag()) + body_len..]);
 }

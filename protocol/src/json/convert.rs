@@ -9,7 +9,7 @@ use super::{encode, reader};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub trait FromValue: Sized {
-    /// Returns `Ok(None)` where Java reads null: for `null`, an unresolved reference, an empty string where a number is
+    /// Returns `Ok(None)` where Java reads null: for `null`, an unresolved `$ref`, an empty string where a number is
     /// expected, and an unknown enum variant.
     fn from_value(value: &Value<'_>) -> Result<Option<Self>, BodyError>;
 }
@@ -149,13 +149,13 @@ impl<T: FromValue> FromValue for Vec<T> {
             Value::Array(items) => items,
             _ => return Err(value.mismatch("an array")),
         };
-        let mut read = Vec::with_capacity(items.len());
+        let mut converted = Vec::with_capacity(items.len());
         for (index, item) in items.iter().enumerate() {
-            read.extend(
+            converted.extend(
                 T::from_value(item).map_err(|error| error.with_parent(&format!("[{index}]")))?,
             );
         }
-        Ok(Some(read))
+        Ok(Some(converted))
     }
 }
 

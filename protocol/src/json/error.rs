@@ -19,7 +19,7 @@ pub enum Problem {
     /// The named token was expected, but something else was found.
     #[error("expected {0}")]
     Expected(&'static str),
-    /// An unknown escape.
+    /// A string has an unknown escape sequence.
     #[error("unknown escape")]
     Escape,
     /// There is text after the value.

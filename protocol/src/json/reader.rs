@@ -126,11 +126,11 @@ impl<'a> Reader<'a> {
                 .unwrap_or(rest.len())
         } else if rest.starts_with(b"/*") {
             let inside = rest.get(2..).unwrap_or_default();
-            let end = inside
+            let inside_len = inside
                 .windows(2)
                 .position(|pair| pair == b"*/")
                 .ok_or(self.error(Problem::Ended))?;
-            end + 4
+            inside_len + "/**/".len()
         } else {
             return Err(self.error(Problem::Expected("a value")));
         };
@@ -160,6 +160,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Skips the opening bracket or brace, and calls `read` one level deeper.
     fn nested(
         &mut self,
         read: fn(&mut Self) -> Result<Value<'a>, JsonError>,
@@ -388,7 +389,8 @@ impl<'a> Reader<'a> {
     /// Reads `uXXXX`, or a surrogate pair of two of them. An unpaired surrogate becomes U+FFFD.
     fn unicode(&mut self) -> Result<char, JsonError> {
         let unit = self.hex(4)?;
-        if (0xd800..0xdc00).contains(&unit)
+        let is_high_surrogate = (0xd800..0xdc00).contains(&unit);
+        if is_high_surrogate
             && self
                 .bytes
                 .get(self.at..)
@@ -415,8 +417,9 @@ fn normalize_number(text: &str) -> Cow<'_, str> {
         None => ("", text),
     };
     let end = digits.find(['.', 'e', 'E']).unwrap_or(digits.len());
-    let (integer_part, rest) = digits.split_at(end);
-    let has_bare_point = rest == "." || rest.starts_with(".e") || rest.starts_with(".E");
+    let (integer_part, after_integer) = digits.split_at(end);
+    let has_bare_point =
+        after_integer == "." || after_integer.starts_with(".e") || after_integer.starts_with(".E");
     if !has_bare_point
         && !integer_part.is_empty()
         && (integer_part == "0" || !integer_part.starts_with('0'))
@@ -428,7 +431,9 @@ fn normalize_number(text: &str) -> Cow<'_, str> {
         whole => whole,
     };
     let fraction = if has_bare_point { ".0" } else { "" };
-    let rest = rest.get(usize::from(has_bare_point)..).unwrap_or_default();
+    let rest = after_integer
+        .get(usize::from(has_bare_point)..)
+        .unwrap_or_default();
     Cow::Owned(format!("{sign}{integer_part}{fraction}{rest}"))
 }
 

@@ -7,7 +7,7 @@
 use super::reader::Limits;
 use super::value::Value;
 
-/// Further references stay unresolved.
+/// References beyond this number stay unresolved.
 const MAX_REFERENCES: usize = 10_000;
 
 /// Replaces the references in `root`, in the order of the text.
@@ -111,16 +111,16 @@ fn measure_depth(value: &Value<'_>, budget: &mut usize) -> Option<usize> {
 
 /// Finds the value at a path such as `$.name.other[0]`. Names may contain escapes (`\-`) or be written as `['…']`.
 fn lookup<'v, 'a>(root: &'v Value<'a>, path: &str, budget: &mut usize) -> Option<&'v Value<'a>> {
-    let mut rest = path.strip_prefix('$')?;
+    let mut unparsed = path.strip_prefix('$')?;
     let mut value = root;
-    while !rest.is_empty() {
+    while !unparsed.is_empty() {
         let step;
-        if let Some(after) = rest.strip_prefix('.') {
-            (step, rest) = split_name(after);
+        if let Some(after) = unparsed.strip_prefix('.') {
+            (step, unparsed) = split_name(after);
         } else {
-            let after = rest.strip_prefix('[')?;
+            let after = unparsed.strip_prefix('[')?;
             let (inside, after) = after.split_once(']')?;
-            (step, rest) = (inside.trim_matches(['\'', '"']).to_owned(), after);
+            (step, unparsed) = (inside.trim_matches(['\'', '"']).to_owned(), after);
         }
         value = child(value, &step, budget)?;
     }

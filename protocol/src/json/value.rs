@@ -65,7 +65,8 @@ impl<'a> Value<'a> {
 }
 
 fn shorten(text: &str) -> String {
-    match text.char_indices().nth(40) {
+    const MAX_CHARS: usize = 40;
+    match text.char_indices().nth(MAX_CHARS) {
         Some((end, _)) => format!("{}…", text.get(..end).unwrap_or_default()),
         None => text.to_owned(),
     }

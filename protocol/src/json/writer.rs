@@ -5,9 +5,9 @@ use super::convert::{ToJson, WriteKey};
 /// How keys that are not strings, and characters outside of ASCII, are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Flavour {
-    /// Valid JSON in plain ASCII. Number keys are quoted, an object as a key is written as a string with its JSON text,
-    /// and non-ASCII characters are written as `\uXXXX`. Every Java client can read it. Go clients cannot read tables
-    /// with object keys in this form.
+    /// Valid JSON in plain ASCII. A key that is a number or an object becomes a string that holds its JSON text, and
+    /// non-ASCII characters become `\uXXXX`. Every Java client can read this flavour. Go clients cannot read its maps
+    /// whose keys are objects.
     Standard,
     /// What fastjson writes by default: number keys without quotes, objects as keys, and non-ASCII characters
     /// unescaped.
@@ -74,7 +74,8 @@ impl Writer {
 
     /// Writes an array on one line, like a Java set.
     pub fn set<'i, T: ToJson + 'i>(&mut self, items: impl Iterator<Item = &'i T>) {
-        self.items(items, false);
+        let is_multiline = false;
+        self.items(items, is_multiline);
     }
 
     fn items<'i, T: ToJson + 'i>(
@@ -127,7 +128,7 @@ impl Writer {
     }
 
     fn escape(&mut self, character: char) {
-        let short = match character {
+        let short_escape = match character {
             '"' => "\\\"",
             '\\' => "\\\\",
             '\u{8}' => "\\b",
@@ -143,7 +144,7 @@ impl Writer {
                 return;
             }
         };
-        self.raw(short);
+        self.raw(short_escape);
     }
 
     fn new_line(&mut self) {

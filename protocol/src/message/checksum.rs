@@ -28,7 +28,7 @@ const FIXED_LEN: usize = SEAL_LEN - DIGITS;
 ///
 /// When mini-MQ up to 0.1.4 delivers a deferred message or abandons its transaction, it writes a copy with exactly the
 /// same properties to another topic. The stale seal would make the copy look damaged. But the copy inherits this marker
-/// too, which in the copy's topic shows that the seal is stale.
+/// too, and the marker in such a topic shows that the seal is stale.
 ///
 /// Two separators would not be enough. An ordinary record has one before its seal, and a single flipped bit could turn
 /// the preceding byte into a second one.
@@ -98,8 +98,10 @@ pub(super) fn strip_checksum(properties: &[u8]) -> &[u8] {
 }
 
 fn matching_fixed_bytes(seal: &[u8; SEAL_LEN]) -> usize {
-    let start = seal.iter().zip(PREFIX);
-    start.filter(|(found, expected)| found == expected).count()
+    let prefix_pairs = seal.iter().zip(PREFIX);
+    prefix_pairs
+        .filter(|(found, expected)| found == expected)
+        .count()
         + usize::from(seal.ends_with(&[PAIR_SEPARATOR]))
 }
 
@@ -124,12 +126,12 @@ impl RecordFields<'_> {
     /// long, or the record longer than `max_len`.
     #[must_use]
     pub fn seal_len(&self, max_len: usize) -> usize {
-        let last = self.appended_properties.last().or(self.properties.last());
+        let last_byte = self.appended_properties.last().or(self.properties.last());
         let (separators, reserve) = match self.topic {
             SCHEDULE_TOPIC | TIMER_TOPIC | TRANS_HALF_TOPIC => {
                 (DEFERRED_MARKER.len(), DEFERRED_RESERVE)
             }
-            _ if last.is_none_or(|last| *last == PAIR_SEPARATOR) => (0, 0),
+            _ if last_byte.is_none_or(|byte| *byte == PAIR_SEPARATOR) => (0, 0),
             _ => (1, 0),
         };
         let len = separators + SEAL_LEN;

@@ -160,7 +160,8 @@ impl RecordFields<'_> {
     /// Encodes everything before the body, for a record of `len` bytes. Returns the buffer and how much of it is used.
     fn encode_head(&self, len: usize) -> ([u8; MAX_HEAD_LEN], usize) {
         let mut head = [0; MAX_HEAD_LEN];
-        let (fixed, rest) = head.split_at_mut(BORN_HOST_AT);
+        // From the born host on, positions vary with the size of the addresses.
+        let (fixed, variable) = head.split_at_mut(BORN_HOST_AT);
         let mut fixed = Cursor(fixed);
         fixed.put(&(len as u32).to_be_bytes());
         fixed.put(&MAGIC_V1.to_be_bytes());
@@ -171,18 +172,19 @@ impl RecordFields<'_> {
         fixed.put(&self.physical_offset.to_be_bytes());
         fixed.put(&self.written_sys_flag().to_be_bytes());
         fixed.put(&self.born_timestamp.to_be_bytes());
-        let mut rest = Cursor(rest);
-        rest.put_host(&self.born_host);
-        rest.put(&self.store_timestamp.to_be_bytes());
-        rest.put_host(&self.store_host);
-        rest.put(&self.reconsume_times.to_be_bytes());
-        rest.put(&self.prepared_transaction_offset.to_be_bytes());
-        rest.put(&(self.body.len() as u32).to_be_bytes());
-        let head_len = MAX_HEAD_LEN - rest.0.len();
+        let mut variable = Cursor(variable);
+        variable.put_host(&self.born_host);
+        variable.put(&self.store_timestamp.to_be_bytes());
+        variable.put_host(&self.store_host);
+        variable.put(&self.reconsume_times.to_be_bytes());
+        variable.put(&self.prepared_transaction_offset.to_be_bytes());
+        variable.put(&(self.body.len() as u32).to_be_bytes());
+        let head_len = MAX_HEAD_LEN - variable.0.len();
         (head, head_len)
     }
 }
 
+/// The part of a buffer that is not written yet.
 struct Cursor<'a>(&'a mut [u8]);
 
 impl Cursor<'_> {

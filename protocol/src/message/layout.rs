@@ -84,11 +84,11 @@ pub const fn body_at(sys_flag: i32) -> usize {
 /// Writes the fields that the store assigns when it appends the record. A field that lies beyond the end of the slice
 /// is skipped.
 pub fn patch(record: &mut [u8], queue_offset: i64, physical_offset: i64, store_timestamp: i64) {
-    let at = store_timestamp_at(read_i32(record, SYS_FLAG_AT));
+    let timestamp_at = store_timestamp_at(read_i32(record, SYS_FLAG_AT));
     for (at, value) in [
         (QUEUE_OFFSET_AT, queue_offset),
         (PHYSICAL_OFFSET_AT, physical_offset),
-        (at, store_timestamp),
+        (timestamp_at, store_timestamp),
     ] {
         if let Some(field) = record.get_mut(at..at + 8) {
             field.copy_from_slice(&value.to_be_bytes());
@@ -196,7 +196,7 @@ impl Layout {
     /// the size.
     pub(crate) fn of(bytes: &[u8]) -> Result<Self, MessageError> {
         let size = read_i32(bytes, TOTAL_SIZE_AT);
-        let topic_length_len = match read_i32(bytes, MAGIC_AT) {
+        let topic_length_width = match read_i32(bytes, MAGIC_AT) {
             MAGIC_V1 => 1,
             MAGIC_V2 => 2,
             MAGIC_BLANK => return Err(MessageError::Blank { size }),
@@ -218,14 +218,15 @@ impl Layout {
         // The positions cannot overflow: each length has at most 31 bits and is checked against the size before the
         // next is added.
         let body_at = body_at(read_i32(record, SYS_FLAG_AT));
+        let body_length_at = body_at - 4;
         let body_len =
-            u32::try_from(read_i32(record, body_at - 4)).map_err(|_| bad_length("body"))?;
+            u32::try_from(read_i32(record, body_length_at)).map_err(|_| bad_length("body"))?;
         let topic_length_at = body_at + body_len as usize;
-        let topic_at = topic_length_at + topic_length_len;
+        let topic_at = topic_length_at + topic_length_width;
         if topic_at > record.len() {
             return Err(bad_length("body"));
         }
-        let topic_len = if topic_length_len == 1 {
+        let topic_len = if topic_length_width == 1 {
             u16::try_from(i8::from_be_bytes(read(record, topic_length_at)))
         } else {
             u16::try_from(i16::from_be_bytes(read(record, topic_length_at)))

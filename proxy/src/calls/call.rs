@@ -157,9 +157,10 @@ impl Call {
         let needs_permission =
             request.code != request::DESCRIBE_FOR_SDK || request.ext.contains("topic");
         let memory_check = self.context.connector.check_room_for(request.body.len());
-        let answer = memory_check.map(|()| self.start_request(address, self.with_caller(request)));
+        let pending_answer =
+            memory_check.map(|()| self.start_request(address, self.with_caller(request)));
         async move {
-            let result = answer?
+            let result = pending_answer?
                 .await
                 .map_err(Refusal::from)
                 .and_then(|answer| check_answer(*answer));
@@ -213,8 +214,8 @@ impl Call {
         }
     }
 
-    /// Sends a one-way request, or drops it if the connection to the broker is lost. A dropped release does no harm,
-    /// because a broker that loses the connection makes the undelivered messages visible again anyway.
+    /// Sends a one-way request, or drops it if the connection to the broker is lost. Dropping a request that releases
+    /// undelivered messages does no harm, because a broker that loses the connection makes them visible again anyway.
     pub(crate) fn send_oneway(&self, address: &str, request: Command) {
         if let Some(connection) = self.session.brokers.connection(address) {
             let _ = connection.oneway(self.with_caller(request));

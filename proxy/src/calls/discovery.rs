@@ -16,6 +16,7 @@ use crate::wire::{
 const MAX_LISTED_QUEUES: i32 = 1024;
 const MAX_ADDRESSES: usize = 64;
 const MAX_NAME_BYTES: usize = 255;
+const ANY_QUEUE_ID: i32 = -1;
 
 /// Limits the request fields that the response repeats for every queue.
 fn check_echoed_fields(topic: &Option<Resource>, endpoints: &Option<Endpoints>) -> Result<()> {
@@ -52,7 +53,7 @@ fn build_message_queue(
     id: i32,
 ) -> MessageQueue {
     let is_readable = id < broker.read_queues;
-    // The id -1 stands for any queue. It counts as writable if the broker has a write queue.
+    // `ANY_QUEUE_ID` counts as writable if the broker has a write queue.
     let is_writable = id.max(0) < broker.write_queues;
     MessageQueue {
         topic: topic.clone(),
@@ -118,9 +119,8 @@ pub(crate) async fn assignment(
     check_echoed_fields(&request.topic, &request.endpoints)?;
     refresh_route(call, topic).await;
     // A broker checks the client's rights on the topic and the group.
-    let (route, _) = call
-        .describe(topic, Some((group, filter_of(&None))))
-        .await?;
+    let match_all = filter_of(&None);
+    let (route, _) = call.describe(topic, Some((group, match_all))).await?;
     let readable = route.brokers.iter().filter(|broker| broker.read_queues > 0);
     let assignments: Vec<_> = readable
         .map(|broker| Assignment {
@@ -128,7 +128,7 @@ pub(crate) async fn assignment(
                 &request.topic,
                 &request.endpoints,
                 broker,
-                -1,
+                ANY_QUEUE_ID,
             )),
         })
         .collect();

@@ -51,29 +51,29 @@ pub(crate) async fn handle_call(
         return Ok((code::OK, telemetry::open(connection, headers, commands)?));
     }
     let call = Call::new(connection, headers);
-    let limit = || match method {
+    let max_request_len = || match method {
         "SendMessage" => context.body_limit.get() + SEND_OVERHEAD,
         _ => MAX_REQUEST_BYTES,
     };
     let read_timeout = context.timings.request_read_timeout;
-    let mut requests = RequestReader::new(body, limit(), encoding);
+    let mut requests = RequestReader::new(body, max_request_len(), encoding);
     let read = tokio::time::timeout(read_timeout, async {
         // Before refusing an oversized send, ask the brokers whether they have raised their limit.
         if let ("SendMessage", Ok(call)) = (method, &call)
             && requests.announces_oversized().await?
         {
             Box::pin(call.refresh_body_limit()).await;
-            requests.set_max_len(limit());
+            requests.set_max_len(max_request_len());
         }
         requests.read_single(&context.memory).await
     });
-    let too_slow = |_| {
+    let timeout_error = |_| {
         malformed_request(format!(
             "it has not ended in {} s",
             read_timeout.as_secs_f64()
         ))
     };
-    let (bytes, mut memory_reservation) = read.await.map_err(too_slow)??;
+    let (bytes, mut memory_reservation) = read.await.map_err(timeout_error)??;
     let call = call?;
     // The handlers' futures are boxed, or this function's future would be as large as the largest of them. The
     // exception is the handler of acknowledgements, whose future is small.

@@ -7,9 +7,9 @@
 //!
 //! 1. When the client first uses a topic, `ensure_publishing` or `ensure_subscribed` describes the topic, and records
 //!    it in `session.member.activity`.
-//! 2. `send_heartbeat` reports that state to the masters of all the client's topics. For each topic, a producer is
+//! 2. `send_heartbeat` reports the activity to the masters of all the client's topics. For each topic, a producer is
 //!    reported as a member of a producer group with the topic's name. Brokers send transaction checks to that group.
-//! 3. `terminate` unregisters the client from its groups, and clears the state.
+//! 3. `terminate` unregisters the client from its groups, and clears the activity.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -58,12 +58,12 @@ pub(crate) struct Description {
 impl Description {
     fn from_answer(answer: &Command) -> Self {
         let header: DescribeForSdkResponse<'_> = answer.header().unwrap_or_default();
-        let named = message_type::ALL
+        let topic_type = message_type::ALL
             .into_iter()
             .find(|(_, name)| Some(*name) == header.message_type);
         Self {
             rules: SendRules {
-                only_type: named.map(|(number, _)| number),
+                only_type: topic_type.map(|(number, _)| number),
                 has_dedup_window: answer.ext.contains(WINDOW_FIELD),
             },
             is_ordered: header.in_order,
@@ -239,6 +239,7 @@ impl Call {
             }
             match answers.into_iter().find_map(Result::err) {
                 Some(refusal) if refusal.code != code::TOPIC_NOT_FOUND => return Err(refusal),
+                // A broker has declined to create the topic, so the reason above applies.
                 Some(_) => {}
                 None => {
                     reason = "the brokers have created it, but the name servers do not know it yet"
@@ -469,6 +470,7 @@ fn ignore_unless_unauthorized(result: Result<()>) -> Result<()> {
 }
 
 pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Result<Outcome> {
+    // For a push consumer, the broadcast covers the masters that `send_heartbeat` does not reach.
     call.broadcast_heartbeat(&heartbeat).await;
     let data = call.heartbeat_data();
     let is_admitted = call.slot.as_ref().is_some_and(|slot| slot.is_admitted());
@@ -491,6 +493,7 @@ pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Resul
 }
 
 pub(crate) async fn terminate(call: &Call, termination: HeartbeatRequest) -> Result<Outcome> {
+    // For a consumer, the broadcast covers the masters that have none of its known topics.
     call.broadcast_termination(&termination).await;
     let masters = call.masters().await;
     let data = call.heartbeat_data();

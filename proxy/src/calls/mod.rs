@@ -1,5 +1,5 @@
-//! The handlers of the gRPC calls. The HTTP routes share those that send, receive and settle messages. `dispatch`
-//! chooses the handler, which reaches the brokers through `call`.
+//! The handlers of the gRPC calls. The HTTP routes also use the handlers that send, receive and settle messages.
+//! `dispatch` chooses the handler, which reaches the brokers through a `call::Call`.
 
 pub(crate) mod call;
 pub(crate) mod context;

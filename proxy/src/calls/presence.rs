@@ -1,11 +1,11 @@
-//! Keeps brokers informed about a client whose calls a load balancer spreads over several proxies. Its heartbeats may
-//! then reach a proxy that does not have its `Telemetry` stream, which causes two problems:
+//! Keeps brokers informed about a client whose calls a load balancer spreads over several proxies. The client's
+//! heartbeats may then reach a proxy that does not have its `Telemetry` stream, which causes two problems:
 //!
 //! - Brokers keep a push consumer's in-flight messages invisible only while they know that the consumer is alive. The
 //!   regular heartbeat and unregistration go to the masters of the client's topics, but this proxy may know only some
 //!   of those topics. So `broadcast_heartbeat` and `broadcast_termination` notify all other masters.
-//! - A transaction check can reach a producer only through the proxy that has its stream. That proxy may get none of
-//!   the producer's heartbeats, so it sends heartbeats for the producer by itself (`announce_stream`).
+//! - A transaction check can reach a producer only through the proxy that has the producer's stream. That proxy may
+//!   get none of the producer's heartbeats, so it sends them on the producer's behalf (`announce_stream`).
 
 use std::convert::Infallible;
 
@@ -66,9 +66,9 @@ impl Call {
             .await;
     }
 
-    /// If the client publishes to any topic, sends a heartbeat for it in the background. Every heartbeat tells the
-    /// brokers whether this proxy has the client's stream, so this method is called when the stream is set up and when
-    /// it ends.
+    /// If the client publishes to any topic, sends a heartbeat on its behalf in the background. Every heartbeat tells
+    /// the brokers whether this proxy has the client's stream, so this method is called when the stream is set up and
+    /// when it ends.
     pub(crate) fn announce_stream(&self) {
         if !self.session.member.activity.lock().published.is_empty() {
             let call = self

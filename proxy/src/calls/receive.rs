@@ -52,7 +52,7 @@ pub(crate) const MIN_INVISIBLE_MS: i64 = 1_000;
 const PART_BYTES: usize = 64 << 10;
 /// Roughly how much longer a gRPC message is than its stored record.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;
-const HANDLE_CAPACITY: usize = 96;
+const RECEIPT_HANDLE_CAPACITY: usize = 96;
 /// A response that has reached this size takes no more messages. It can grow so large only when its bodies are
 /// decompressed.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
@@ -64,6 +64,7 @@ struct ReceiveRequest {
     call: Call,
     group: String,
     topic: String,
+    /// The topic as the client has named it.
     resource: Option<Resource>,
     /// The tag filter, applied again here because brokers compare only hashes of tags. It is kept as text, which is
     /// much smaller than a parsed list.
@@ -137,9 +138,10 @@ pub(crate) async fn next_batch(
     let receive = Arc::new(validate_request(call, &request, topic, options, charge)?);
     let call = &receive.call;
     let filter = filter_of(&request.filter_expression);
-    if call
+    let has_subscription_changed = call
         .ensure_subscribed(&receive.group, &receive.topic, filter, receive.auto_renew)
-        .await?
+        .await?;
+    if has_subscription_changed
         && call.session.member.activity.lock().subscriptions.len()
             <= MAX_SUBSCRIPTIONS_FOR_EAGER_HEARTBEAT
     {
@@ -249,6 +251,7 @@ async fn wait_for_messages(
 ) -> Result<Option<ReceivedBatch>> {
     let call = &receive.call;
     let topic = &*receive.topic;
+    // The wait ends if this count rises, because the client has then announced that it is shutting down.
     let terminations = || call.session.member.activity.lock().terminations;
     let mut route = call.route(topic).await?;
     let initial_terminations = terminations();
@@ -297,18 +300,18 @@ async fn wait_for_messages(
             && !requested_broker.is_empty()
             && route.broker(requested_broker).is_none();
         is_first_round = false;
-        if (is_requested_unknown
+        let may_be_stale = is_requested_unknown
             || refusal
                 .as_ref()
-                .map_or(!has_empty_answer, Refusal::suggests_stale_route))
-            && let Some(changed) = call.changed_route(topic, &route).await
-        {
+                .map_or(!has_empty_answer, Refusal::suggests_stale_route);
+        if may_be_stale && let Some(changed) = call.changed_route(topic, &route).await {
             route = changed;
             continue;
         }
+        let is_wait_running = Instant::now() < until;
         // If no broker answered, `backoff_and_refresh_route` waits before the next round, or fails if the refusal is
         // permanent.
-        route = match (has_empty_answer, Instant::now() < until) {
+        route = match (has_empty_answer, is_wait_running) {
             (true, true) => call.route(topic).await?,
             // Time is up. If one broker was empty and another refused permanently, report the refusal rather than "no
             // messages".
@@ -370,12 +373,12 @@ fn plan_round<'r>(
     (brokers, poll_time)
 }
 
-/// Polls one broker, which waits for up to `poll`. Returns `None` if it has no messages. A broker that answers too late
-/// is marked as suspect.
+/// Polls one broker, which waits for up to `poll_time`. Returns `None` if it has no messages. A broker that answers too
+/// late is marked as suspect.
 async fn pop(
     receive: &Arc<ReceiveRequest>,
     broker: &Broker,
-    poll: Duration,
+    poll_time: Duration,
 ) -> Result<Option<ReceivedBatch>> {
     let address = broker.master()?;
     // A separate task receives the answer even if the call is cancelled. The task's result is then dropped, which
@@ -384,10 +387,10 @@ async fn pop(
         receive.clone(),
         broker.name.clone(),
         address.clone(),
-        poll,
+        poll_time,
     ));
     match timeout(
-        (poll + receive.call.context.timings.poll_grace).min(receive.call.time_left()),
+        (poll_time + receive.call.context.timings.poll_grace).min(receive.call.time_left()),
         fetch,
     )
     .await
@@ -409,12 +412,13 @@ async fn fetch_batch(
     receive: Arc<ReceiveRequest>,
     broker: String,
     address: Arc<str>,
-    poll: Duration,
+    poll_time: Duration,
 ) -> Result<Option<ReceivedBatch>> {
     let mut request = receive.pop.clone();
-    request
-        .ext
-        .set("pollTime", &poll.as_micros().div_ceil(1000).to_string());
+    request.ext.set(
+        "pollTime",
+        &poll_time.as_micros().div_ceil(1000).to_string(),
+    );
     let answer = match receive
         .call
         .with_timeout(receive.call.context.timings.late_poll_answer)
@@ -536,12 +540,12 @@ impl ReceivedBatch {
     pub(crate) fn deliver(&mut self) -> Vec<Message> {
         let mut host_text = HostTextCache::default();
         let mut messages = Vec::new();
-        let mut len = 0;
+        let mut response_len = 0;
         for record in std::mem::take(&mut self.records) {
-            if len >= MAX_RESPONSE_BYTES {
+            if response_len >= MAX_RESPONSE_BYTES {
                 self.release(position_of(&record));
             } else if let Some(response) = self.convert_or_dead_letter(&record, &mut host_text) {
-                len += response.encoded_len();
+                response_len += response.encoded_len();
                 messages.extend(response.message);
             }
         }
@@ -561,7 +565,7 @@ impl ReceivedBatch {
             .sum();
         let mut part = Vec::with_capacity(estimated_len.min(PART_BYTES));
         let mut host_text = HostTextCache::default();
-        let mut len = 0;
+        let mut response_len = 0;
         let mut is_full = false;
         let status = ReceiveMessageResponse {
             status: ok(),
@@ -585,7 +589,7 @@ impl ReceivedBatch {
                 is_full = is_oversized;
             }
             if part.len() >= PART_BYTES {
-                len += part.len();
+                response_len += part.len();
                 // Split large parts, because HTTP/2 buffers a whole part of any size. Otherwise the batch could count
                 // as delivered although the client has stopped reading.
                 let whole = call
@@ -596,7 +600,7 @@ impl ReceivedBatch {
                         .chunks(2 * PART_BYTES)
                         .map(|piece| whole.slice_ref(piece)),
                 );
-                is_full |= len >= MAX_RESPONSE_BYTES || !call.responses.has_room();
+                is_full |= response_len >= MAX_RESPONSE_BYTES || !call.responses.has_room();
             }
         }
         // The Python push consumer fails unless the response includes a delivery timestamp. The Rust SDK gets none,
@@ -632,7 +636,7 @@ impl ReceivedBatch {
         let system = message.system_properties.get_or_insert_default();
         let handle = system
             .receipt_handle
-            .insert(String::with_capacity(HANDLE_CAPACITY));
+            .insert(String::with_capacity(RECEIPT_HANDLE_CAPACITY));
         let _ = write!(handle, "{}", self.receipt(position_of(record)).handle);
         if self.receive.auto_renew {
             handle.push_str(PUSH_HANDLE_SUFFIX);

@@ -16,7 +16,7 @@ use crate::calls::call::Call;
 use crate::wire::status::{Refusal, Result, code};
 
 impl Call {
-    /// Called when a broker has authorized this call. The first such call admits the client, and starts the watch.
+    /// Called when a broker has authorized this call. The first such call admits the client, and starts the watches.
     pub(crate) fn admit(&self) {
         // An anonymous client has no right to lose.
         if let Some(slot) = &self.slot
@@ -53,15 +53,15 @@ async fn wait_for_revocation(call: &Call, authenticating_broker: Option<Arc<str>
             .with_body(heartbeat.to_wire());
         let topics_or_masters_changed = async {
             loop {
-                let woken = call.session.member.topics_changed.notified();
+                let topics_changed = call.session.member.topics_changed.notified();
                 if call.heartbeat_data() != heartbeat || current_masters().await != masters {
                     return;
                 }
-                let _ = timeout(timings.route_refresh, woken).await;
+                let _ = timeout(timings.route_refresh, topics_changed).await;
             }
         };
-        // A client without topics has no masters to watch, but its account can still be deleted. Watch the broker that
-        // first accepted the account.
+        // A client without topics has no masters to watch, but its account can still be deleted. In that case, watch
+        // the broker that first accepted the account.
         let fallback_broker = authenticating_broker
             .as_ref()
             .filter(|_| masters.is_empty());
@@ -75,7 +75,7 @@ async fn wait_for_revocation(call: &Call, authenticating_broker: Option<Arc<str>
     }
 }
 
-/// Retries after any error except `UNAUTHORIZED`.
+/// Repeats the watch until the broker refuses it as `UNAUTHORIZED`, so it never returns `Ok`.
 async fn watch_broker(call: &Call, address: &Arc<str>, request: &Command) -> Result<()> {
     let timings = &call.context.timings;
     loop {

@@ -90,13 +90,13 @@ pub(crate) async fn store(call: &Call, send: ValidatedSend) -> Result<Sent> {
     let mut rules = call.ensure_publishing(&topic, &requested_name).await?;
     // A topic accepts either one message type (`only_type`), or all except `PRIORITY`. If the cached rules would refuse
     // this message, refresh them first, since the topic may have changed.
-    if rules
-        .only_type
-        .map_or(first.message_type == message_type::PRIORITY, |kind| {
-            kind != first.message_type
-        })
-    {
-        rules = Box::pin(call.refresh_description(&topic)).await?.1.rules;
+    let is_type_refused = match rules.only_type {
+        Some(only_type) => only_type != first.message_type,
+        None => first.message_type == message_type::PRIORITY,
+    };
+    if is_type_refused {
+        let (_, description) = Box::pin(call.refresh_description(&topic)).await?;
+        rules = description.rules;
     }
     check_message_type(&topic, rules.only_type, first.message_type)?;
     let is_transactional = first.message_type == message_type::TRANSACTION;
@@ -280,7 +280,7 @@ fn validate(
     let mut topic = String::new();
     let mut requested_name = String::new();
     let mut messages = Vec::<ValidatedMessage>::with_capacity(decoded.len());
-    let mut bytes = 0;
+    let mut total_body_bytes = 0;
     for message in decoded {
         let message = message?;
         let message_topic = call.topic(&message.topic)?;
@@ -307,8 +307,8 @@ fn validate(
                 reason,
             ));
         }
-        bytes += message.body.len();
-        if bytes > max_body_bytes {
+        total_body_bytes += message.body.len();
+        if total_body_bytes > max_body_bytes {
             let reason = format!(
                 "the bodies of one send have at most {max_body_bytes} bytes together (maxMessageSize)"
             );
@@ -429,8 +429,9 @@ fn select_queue<'r>(
     let count = brokers.clone().map(|broker| broker.write_queues).sum();
     let mut index = (count > 0).then(|| pick_index(count))?;
     brokers.into_iter().find_map(|broker| {
+        let queue_id = index;
         index -= broker.write_queues;
-        (index < 0).then_some((broker, index + broker.write_queues))
+        (queue_id < broker.write_queues).then_some((broker, queue_id))
     })
 }
 
@@ -615,6 +616,7 @@ mod tests {
                 .count();
             assert!((800..1200).contains(&share), "{share}");
         }
+        // With a ninth queue, each group either keeps its queue or moves to the new one, queue 8.
         assert!(
             hashes
                 .iter()

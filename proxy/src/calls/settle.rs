@@ -23,7 +23,7 @@ use crate::wire::{
 
 /// The suffix that marks the receipt handles of push consumers.
 pub(crate) const PUSH_HANDLE_SUFFIX: &str = " renewed";
-const GIVEN_UP: &str = "the consumer has given up on it";
+const DEAD_LETTER_REASON: &str = "the consumer has given up on it";
 const MAX_ACK_ENTRIES: usize = 1024;
 /// Roughly the memory that one acknowledgement takes while it waits for its broker.
 const ACKNOWLEDGEMENT_BYTES: usize = 2 << 10;
@@ -100,21 +100,25 @@ impl<'a> Receipt<'a> {
             Backoff::GroupPolicy => -1,
             Backoff::Millis(ms) => ms,
         };
-        self.change_request(invisible_ms, false, Some("retry"))
+        let suspend = false;
+        self.change_request(invisible_ms, suspend, Some("retry"))
     }
 
     pub(crate) fn dead_letter_request(&self, reason: &str) -> Command {
-        self.change_request(0, false, Some("reject"))
+        let (invisible_ms, suspend) = (0, false);
+        self.change_request(invisible_ms, suspend, Some("reject"))
             .with_ext(LAST_ERROR, reason)
     }
 
     /// Redelivers the message after `delay_ms`, without counting an attempt.
     pub(crate) fn release_request(&self, delay_ms: i64) -> Command {
-        self.change_request(delay_ms, true, None)
+        let (suspend, outcome) = (true, None);
+        self.change_request(delay_ms, suspend, outcome)
     }
 
     fn extend_request(&self, invisible_ms: i64) -> Command {
-        self.change_request(invisible_ms, false, None)
+        let (suspend, outcome) = (false, None);
+        self.change_request(invisible_ms, suspend, outcome)
     }
 
     /// Builds the request that changes the message's invisible time.
@@ -221,7 +225,7 @@ pub(crate) async fn settle_all(
             Settlement::Acknowledge => return receipt.acknowledge(call, Some(batches)).await,
             Settlement::Extend { invisible_ms } => receipt.extend_request(invisible_ms),
             Settlement::Retry(backoff) => receipt.nack_request(backoff),
-            Settlement::Reject => receipt.dead_letter_request(GIVEN_UP),
+            Settlement::Reject => receipt.dead_letter_request(DEAD_LETTER_REASON),
         };
         Box::pin(receipt.send_to_broker(call, request)).await
     });
@@ -332,7 +336,7 @@ pub(crate) async fn forward_to_dead_letters(
             &request.topic,
             &request.receipt_handle,
         )?;
-        let command = receipt.dead_letter_request(GIVEN_UP);
+        let command = receipt.dead_letter_request(DEAD_LETTER_REASON);
         receipt.send_to_broker(call, command).await
     };
     match forwarded.await {

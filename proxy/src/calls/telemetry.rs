@@ -230,7 +230,8 @@ async fn answer_commands(
         call.session.member.activity.lock().stream = Some(sender.clone());
         call.announce_stream();
         sender.send(&command, is_first, retry_interval).await;
-        if std::mem::take(&mut is_first) && call.session.member.language == Language::NodeJs {
+        let was_first = std::mem::take(&mut is_first);
+        if was_first && call.session.member.language == Language::NodeJs {
             tokio::spawn(resend_settings(
                 sender.frames.downgrade(),
                 call.responses.encode(&command),
@@ -247,9 +248,7 @@ async fn record_refused_start(call: &Call, settings: &Settings, refusal: &Refusa
     let call = call.with_timeout(call.context.timings.settings_attempt);
     // Record the refusal only if a broker authenticates the caller. Otherwise anybody who knows a client's id could
     // make that client's calls fail.
-    if member.language == Language::Java
-        && authenticate_and_describe(&call, None, None).await.is_ok()
-    {
+    if member.language == Language::Java && authenticate(&call).await.is_ok() {
         call.context
             .refused_starts
             .record(&member.identity, settings, refusal);
@@ -292,7 +291,7 @@ async fn negotiate_settings(call: &Call, mut settings: Settings) -> Result<Setti
             ));
         }
     };
-    // Turn metrics off, or SDKs export them to the proxy.
+    // Turn metrics off, because SDKs would otherwise export them to the proxy.
     Ok(Settings {
         backoff_policy: Some(policy),
         metric: Some(Metric { on: false }),
@@ -306,6 +305,11 @@ fn ignore_missing_topic<T>(result: Result<T>) -> Result<Option<T>> {
         Err(refusal) if refusal.code == code::TOPIC_NOT_FOUND => Ok(None),
         other => other.map(Some),
     }
+}
+
+async fn authenticate(call: &Call) -> Result<Description> {
+    let (topic, consumer_group) = (None, None);
+    authenticate_and_describe(call, topic, consumer_group).await
 }
 
 /// Asks a broker of `topic`, or else any broker, to authenticate the client and to describe `consumer_group`, if given.
@@ -339,7 +343,7 @@ async fn authenticate_and_describe(
 }
 
 async fn answer_producer(call: &Call, publishing: &mut Publishing) -> Result<RetryPolicy> {
-    authenticate_and_describe(call, None, None).await?;
+    authenticate(call).await?;
     for topic in &publishing.topics {
         let topic = Some(topic.clone());
         ignore_missing_topic(
@@ -349,7 +353,8 @@ async fn answer_producer(call: &Call, publishing: &mut Publishing) -> Result<Ret
     }
     publishing.max_body_size = call.context.body_limit.get() as i32;
     publishing.validate_message_type = true;
-    Ok(exponential_retry_policy(3, 10, 1000))
+    let (max_attempts, initial_ms, max_ms) = (3, 10, 1000);
+    Ok(exponential_retry_policy(max_attempts, initial_ms, max_ms))
 }
 
 async fn answer_consumer(
@@ -407,15 +412,15 @@ async fn answer_consumer(
 async fn unsubscribe_others(call: &Call, group: &str, topics: &[Cow<'_, str>]) -> Result<()> {
     let kept: HashSet<&str> = topics.iter().map(Cow::as_ref).collect();
     let activity = &call.session.member.activity;
-    let dropped = activity
+    let dropped_topic = activity
         .lock()
         .subscriptions
         .keys()
         .find(|topic| !kept.contains(topic.as_str()))
         .cloned();
-    if let Some(dropped) = dropped {
+    if let Some(dropped_topic) = dropped_topic {
         // Have a broker authenticate the caller before the client's subscriptions are removed.
-        authenticate_and_describe(call, Some(&dropped), Some(group)).await?;
+        authenticate_and_describe(call, Some(&dropped_topic), Some(group)).await?;
         activity
             .lock()
             .subscriptions

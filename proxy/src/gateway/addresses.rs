@@ -3,11 +3,10 @@
 
 use minimq_protocol::body::{BrokerData, ClusterInfo, TopicList, TopicRouteData};
 use minimq_protocol::code::request;
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::internal::gateway::{SetTopology, Topology};
 
 use crate::gateway::request::Refusal;
-
-const MASTER_ID: i64 = 0;
 
 #[derive(Clone, Debug)]
 pub(super) enum Target {
@@ -71,8 +70,8 @@ impl Addresses<'_> {
         }
         // Always pick the lowest address, because a consumer's filter upload and its pulls must reach the same filter
         // server, even through different gateways.
-        let first = set.filter_servers.get(master).into_iter().flatten().min();
-        first.cloned().ok_or_else(|| {
+        let lowest = set.filter_servers.get(master).into_iter().flatten().min();
+        lowest.cloned().ok_or_else(|| {
             Refusal::unavailable(format!("the master of {name} has no filter server now"))
         })
     }
@@ -120,6 +119,7 @@ impl Addresses<'_> {
     pub(super) fn problem(&self) -> Option<String> {
         let served = match self.served_set() {
             Ok((_, served)) => served,
+            // Without an advertised address, the gateway may not be meant for classic clients, so report nothing.
             Err(refusal) => return self.config.advertised.as_ref().map(|_| refusal.remark),
         };
         // If neither the gateway nor its set has an advertised address, the set is not meant for classic clients, so

@@ -87,9 +87,10 @@ impl ClientDialer {
             None => TcpStream::connect(address).await?,
         };
         socket.set_nodelay(true)?;
+        let already_read: &[u8] = &[];
         FrameStream::from_socket(
             gateway.client.secure(address, socket).await?,
-            &[],
+            already_read,
             &gateway.budget,
         )
     }
@@ -97,15 +98,15 @@ impl ClientDialer {
     /// Dials an address that the client has chosen, if it is one of the cluster's servers.
     pub(super) async fn dial_selected(&self, address: &str) -> Result<ServerConnection, Refusal> {
         let gateway = &self.gateway;
-        let is_known = gateway
+        let is_name_server = gateway
             .topology
             .name_servers
             .iter()
-            .any(|server| server == address)
-            || {
-                let topology = gateway.topology.fresh().await?;
-                gateway.addresses(&topology).is_registered(address)
-            };
+            .any(|server| server == address);
+        let is_known = is_name_server || {
+            let topology = gateway.topology.fresh().await?;
+            gateway.addresses(&topology).is_registered(address)
+        };
         if !is_known {
             return Err(Refusal::error(format!(
                 "no server behind this gateway has registered the inner address {address:.300}"

@@ -147,10 +147,10 @@ impl NameServerCall {
                 refusal.remark
             ))
         })?;
-        let failed = answers
+        let first_failed = answers
             .iter()
             .position(|answer| answer.code != response::SUCCESS);
-        Ok(answers.swap_remove(failed.unwrap_or(0)))
+        Ok(answers.swap_remove(first_failed.unwrap_or(0)))
     }
 
     async fn call_any(
@@ -176,7 +176,8 @@ impl NameServerCall {
     }
 
     /// Sends the request to one name server, reusing the `cached` connection if it leads there. The connection is put
-    /// back only after the answer has arrived. Otherwise the next call could get a cancelled call's answer.
+    /// back into `cached` only after the answer has arrived. Otherwise the next call could get a cancelled call's
+    /// answer.
     async fn call_one(
         &self,
         address: &str,

@@ -175,9 +175,9 @@ impl Relay {
                     tick.set(sleep(timings.short_timeout));
                 }
                 () = &mut dismissal, if !self.administers => {
-                    // `select!` evaluates this branch's `if` only before it waits, and the first branch may have
-                    // relayed an administrator's request since then. In later iterations, that `if` keeps the finished
-                    // `dismissal` from being polled again.
+                    // Check again: `select!` evaluates the branch's guard only before it waits, and the first branch
+                    // may have relayed an administrator's request since then. The guard is still needed, so that later
+                    // iterations do not poll the finished `dismissal`.
                     if !self.administers {
                         break self.drain().await;
                     }
@@ -205,14 +205,14 @@ impl Relay {
 
     /// Ends the long polls and waits for a quiet moment. Moves to the next `RelayMode` whenever none comes in time.
     async fn force_quiet(&mut self) {
-        let stage = self.dialer.gateway.timings.stop_stage;
-        for next in [RelayMode::WithholdingAnswers, RelayMode::NotReading] {
+        let stage_timeout = self.dialer.gateway.timings.stop_stage;
+        for next_mode in [RelayMode::WithholdingAnswers, RelayMode::NotReading] {
             self.primary.end_long_polls();
             self.filter_server.end_long_polls();
-            if timeout(stage, self.until_quiet()).await.is_ok() {
+            if timeout(stage_timeout, self.until_quiet()).await.is_ok() {
                 return;
             }
-            self.mode = next;
+            self.mode = next_mode;
         }
         self.until_quiet().await;
     }
@@ -295,10 +295,11 @@ impl Relay {
             // Even answers that are being withheld are written once their buffer is full.
             let may_write = self.mode != RelayMode::WithholdingAnswers || to_client.is_congested();
             let is_flushed = may_write && self.client.poll_flush(cx).is_ready();
-            // Loop again if a full buffer may have room now: answers were flushed, or `poll_requests` had paused and
-            // may resume. A connection that was paused for lack of room has registered no waker, so nothing else would
-            // poll it.
-            let has_new_room = has_answers && is_flushed || requests.is_ready() && self.may_read();
+            let was_reading_paused = requests.is_ready();
+            // Loop again if a full buffer may have room now. A connection that was paused for lack of room has
+            // registered no waker, so nothing else would poll it.
+            let has_new_room =
+                (has_answers && is_flushed) || (was_reading_paused && self.may_read());
             if !has_new_room {
                 return Poll::Pending;
             }
@@ -384,6 +385,7 @@ impl Watchdog {
         }
     }
 
+    /// Returns whether the connection has been idle or stalled for too long, and must be closed.
     fn check_expired(&mut self, relay: &Relay) -> bool {
         let gateway = &relay.dialer.gateway;
         let before = std::mem::replace(&mut self.activity, relay.activity());

@@ -10,8 +10,8 @@ use minimq_protocol::refusal::{self, FORWARDED, RefusalKind};
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, FrameError, RequestId, frame};
 
-/// Fields with which a server acts on behalf of a client. Clients must not send them, because a broker might trust
-/// these fields when they come from the gateway's address.
+/// The header fields with which a server acts on behalf of a client. A client must not send these fields, because a
+/// broker might trust them in a request from the gateway's address.
 const SERVER_ONLY_FIELDS: [&str; 3] = [SDK_PEER, CLIENT_ADDRESS_FIELD, FORWARDED];
 
 #[derive(Clone, Debug)]

@@ -108,9 +108,10 @@ impl Gateway {
         if port.ip().is_loopback() {
             return;
         }
-        let is_open = |topology: Arc<Topology>| topology.sets.values().any(|set| set.is_open);
+        let has_set_without_users =
+            |topology: Arc<Topology>| topology.sets.values().any(|set| set.is_open);
         let mut topology = self.topology.fresh().await;
-        while !topology.is_ok_and(is_open) {
+        while !topology.is_ok_and(has_set_without_users) {
             tokio::time::sleep(self.timings.topology_poll).await;
             topology = self.topology.cached();
         }

@@ -64,19 +64,20 @@ impl TopologyWatch {
 
     /// All name servers, beginning with the preferred one, which last gave a reliable answer.
     pub(super) fn name_servers_in_order(&self) -> impl Iterator<Item = &String> {
-        let (later, first) = self
+        let (before_preferred, from_preferred) = self
             .name_servers
             .split_at(self.preferred.load(Ordering::Relaxed));
-        first.iter().chain(later)
+        from_preferred.iter().chain(before_preferred)
     }
 
     pub(super) async fn poll_forever(&self) {
-        let mut last = Instant::now();
+        let mut last_poll = Instant::now();
         loop {
             sleep(self.timings.topology_poll).await;
-            if self.latest.receiver_count() > 0 || last.elapsed() >= self.timings.route_refresh {
+            if self.latest.receiver_count() > 0 || last_poll.elapsed() >= self.timings.route_refresh
+            {
                 self.fetch().await;
-                last = Instant::now();
+                last_poll = Instant::now();
             }
         }
     }
@@ -84,7 +85,7 @@ impl TopologyWatch {
     async fn fetch(&self) {
         let called = Instant::now();
         let mut last_fetch_start = self.last_fetch_start.lock().await;
-        // Another caller started and finished a fetch while this one waited for the lock.
+        // Skip the fetch if another caller has started and finished one while this caller waited for the lock.
         if last_fetch_start.is_some_and(|at| at > called) {
             return;
         }

@@ -31,8 +31,8 @@ enum State {
     Connecting(BoxFuture<'static, Result<ServerConnection, Refusal>>),
     Connected(ServerConnection),
     /// The connection takes no more requests, and closes once only long polls are in flight, or when the timer expires.
-    /// New requests wait for the next connection, which opens only after that, so that no send overtakes an earlier
-    /// one.
+    /// New requests wait for the next connection, which opens only after this one has closed, so that no send overtakes
+    /// an earlier send.
     Retiring(ServerConnection, Pin<Box<Sleep>>),
 }
 
@@ -66,6 +66,7 @@ impl Upstream {
         }
     }
 
+    /// Switches to the server that the client has selected with `SELECT_SERVER`.
     pub(super) fn select(&mut self, connection: ServerConnection) {
         self.target = Target::Selected(connection.address.clone());
         self.state = State::Connected(connection);
@@ -245,10 +246,10 @@ impl Upstream {
     /// Closes gracefully, so that the server can read the last one-way requests.
     pub(super) fn close(&mut self) -> impl Future<Output = ()> + use<> {
         let state = std::mem::replace(&mut self.state, State::Disconnected);
-        let time = self.dialer.gateway.timings.short_timeout;
+        let close_timeout = self.dialer.gateway.timings.short_timeout;
         async move {
             if let State::Connected(connection) | State::Retiring(connection, _) = state {
-                let _ = timeout(time, connection.stream.close()).await;
+                let _ = timeout(close_timeout, connection.stream.close()).await;
             }
         }
     }

@@ -32,7 +32,7 @@ pub(super) async fn read(
         );
         Error::new(ErrorName::TooLarge, message)
     };
-    // Refuse before the first read, which would make hyper answer `Expect: 100-continue` and so invite the body.
+    // Refuse before the first read, at which hyper would answer `Expect: 100-continue` by asking for the body.
     if announced_len(&body) > max_len {
         return Err(too_large());
     }

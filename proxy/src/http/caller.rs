@@ -85,11 +85,11 @@ pub(super) fn keep_session(call: &Call) {
     let context = &call.context;
     context.sessions.linger(call.session.clone());
     let mut activity = call.session.member.activity.lock();
-    let renewed = activity.renewed.get_or_insert_with(Instant::now);
-    if renewed.elapsed() < context.timings.http_heartbeat {
+    let last_renewal = activity.renewed.get_or_insert_with(Instant::now);
+    if last_renewal.elapsed() < context.timings.http_heartbeat {
         return;
     }
-    *renewed = Instant::now();
+    *last_renewal = Instant::now();
     // Forget the published topics. The next send to each topic then registers again, and so fetches the topic's current
     // settings.
     activity.published.clear();

@@ -102,6 +102,7 @@ async fn run(
     };
     // The operations' futures are boxed, or a waiting receive would take as much memory as the largest of them.
     let run_settle = async |settlement, query: Query, body| {
+        // Refuses the parameters that the operation does not take.
         query.finish()?;
         Box::pin(settle(&call, route, settlement, body)).await
     };

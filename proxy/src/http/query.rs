@@ -15,8 +15,8 @@ const MAX_PARAMETERS: usize = 256;
 /// `%` in the names of dead-letter topics. Otherwise most unescaped names would work, but `%DLQ%dead` would be misread,
 /// because `%de` is an escape.
 pub(super) fn unescape(text: &str) -> Result<String> {
-    let is_escape = |rest: &str| {
-        let digits = rest.as_bytes().get(..2);
+    let is_escape = |after_percent: &str| {
+        let digits = after_percent.as_bytes().get(..2);
         digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
     };
     match percent_decode_str(text).decode_utf8() {

@@ -266,18 +266,15 @@ impl Sending<'_> {
         let topic = self.topic;
         // A dedup id needs a topic that deduplicates. The topic's cached settings may be outdated, so fetch them again
         // before refusing the send.
-        if validated.has_dedup_id()
-            && !call.ensure_publishing(topic, topic).await?.has_dedup_window
-            && !Box::pin(call.refresh_description(topic))
-                .await?
-                .1
-                .rules
-                .has_dedup_window
+        if validated.has_dedup_id() && !call.ensure_publishing(topic, topic).await?.has_dedup_window
         {
-            return Err(Error::invalid(format!(
-                "topic {topic} does not deduplicate: leave out dedupId and Idempotency-Key, or run `mqadmin topic \
-                 alter {topic} --set dedup.window=600`"
-            )));
+            let (_, description) = Box::pin(call.refresh_description(topic)).await?;
+            if !description.rules.has_dedup_window {
+                return Err(Error::invalid(format!(
+                    "topic {topic} does not deduplicate: leave out dedupId and Idempotency-Key, or run `mqadmin topic \
+                     alter {topic} --set dedup.window=600`"
+                )));
+            }
         }
         store(&call, validated).await.map_err(Error::of_store)
     }

@@ -58,9 +58,9 @@ pub(crate) async fn run(
     client.close_all();
 }
 
-/// The address to report. A name server replaces an unspecified IP (0.0.0.0) by the sender's IP. One that is reached
-/// over loopback would thus record a different IP than the others, and the proxy would be listed twice. In that case,
-/// this function fills in the machine's real IP.
+/// The address to report. A name server replaces an unspecified IP (0.0.0.0) by the sender's IP. A name server that
+/// is reached over loopback would thus record a different IP than the others, and the proxy would be listed twice. In
+/// that case, this function fills in the machine's real IP.
 async fn reported_address(mut address: SocketAddr, name_servers: &[String]) -> SocketAddr {
     let loopback_checks = name_servers.iter().map(|server| is_loopback_alias(server));
     if address.ip().is_unspecified() && join_all(loopback_checks).await.contains(&true) {

@@ -4,7 +4,7 @@
 //! The first acknowledgement opens a batch, yields so that the other ready calls of its connection can join, and then
 //! sends the batch. No timer is involved.
 //!
-//! If a receipt handle has expired, the broker's answer does not say which one. So unless the whole batch succeeds,
+//! If a receipt handle is stale, the broker's answer does not say which one. So unless the whole batch succeeds,
 //! each acknowledgement is sent again alone. That is harmless, because acknowledgements are idempotent.
 
 use std::collections::BTreeMap;
@@ -56,13 +56,14 @@ struct Entry {
     confirm: oneshot::Sender<()>,
 }
 
-/// The receipt handle fields that all messages of one item share.
+/// What the receipt handles of all messages of one item have in common.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct ItemKey {
     queue_id: i32,
     pop_time: i64,
     invisible_time: i64,
     revive_qid: i32,
+    /// The offset divided by `ITEM_SPAN`.
     span_number: i64,
 }
 
@@ -151,10 +152,10 @@ impl Batch {
             .iter()
             .map(|entry| entry.deadline)
             .fold(entries[0].deadline, Instant::min);
-        if call_broker(request, deadline)
+        let has_fully_succeeded = call_broker(request, deadline)
             .await
-            .is_some_and(|answer| !answer.ext.contains(STALE))
-        {
+            .is_some_and(|answer| !answer.ext.contains(STALE));
+        if has_fully_succeeded {
             for entry in entries {
                 let _ = entry.confirm.send(());
             }
@@ -222,8 +223,11 @@ mod tests {
         }
     }
 
-    /// Makes the acknowledgements at the same moment. Returns which are confirmed, and the offsets of each request.
-    async fn together(acks: Vec<Ack<'_>>, answer: Option<Command>) -> (Vec<bool>, Vec<Vec<i64>>) {
+    /// The broker gives `answer` to each request. Returns which `acks` are confirmed, and each request's offsets.
+    async fn ack_concurrently(
+        acks: Vec<Ack<'_>>,
+        answer: Option<Command>,
+    ) -> (Vec<bool>, Vec<Vec<i64>>) {
         let batches = AckBatches::default();
         let requests = Mutex::new(Vec::new());
         let call_broker = |request: Command, _| {
@@ -251,7 +255,7 @@ mod tests {
     #[tokio::test]
     async fn acknowledgements_of_one_moment_share_a_request_however_far_apart_their_offsets_are() {
         let acks = [9, i64::MAX, 3, i64::MIN, 9].map(ack);
-        let (confirmed, requests) = together(acks.into(), Some(success())).await;
+        let (confirmed, requests) = ack_concurrently(acks.into(), Some(success())).await;
         assert_eq!(confirmed, [true; 5]);
         assert_eq!(requests, [[i64::MIN, 3, 9, i64::MAX]]);
     }
@@ -264,7 +268,7 @@ mod tests {
         acks[2].group = "H";
         acks[3].topic = "U";
         acks[4].handle.broker_name = "broker-b";
-        let (confirmed, requests) = together(acks.into(), Some(success())).await;
+        let (confirmed, requests) = ack_concurrently(acks.into(), Some(success())).await;
         assert_eq!(confirmed, [true, false, false, false, false, true]);
         assert_eq!(requests, [[0, 5]]);
     }
@@ -272,7 +276,10 @@ mod tests {
     #[tokio::test]
     async fn a_failure_or_a_stale_handle_confirms_nothing() {
         for answer in [None, Some(success().with_ext(STALE, "1"))] {
-            assert_eq!(together(vec![ack(0), ack(1)], answer).await.0, [false; 2]);
+            assert_eq!(
+                ack_concurrently(vec![ack(0), ack(1)], answer).await.0,
+                [false; 2]
+            );
         }
     }
 

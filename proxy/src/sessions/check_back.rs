@@ -46,7 +46,7 @@ pub(crate) fn forward_check(
             "the message of a transaction cannot be unpacked for its check"
         );
     };
-    let len = message.encoded_len() + CHECK_OVERHEAD;
+    let check_len = message.encoded_len() + CHECK_OVERHEAD;
     // Returns `(has sent transactions, (stream, topic as the client names it))`. `None` if the client does not publish
     // to the topic, has no stream, or cannot receive a message of this size.
     let candidate_of = |member: &Member| {
@@ -54,7 +54,7 @@ pub(crate) fn forward_check(
         let requested_name = &activity
             .published
             .get(topic)
-            .filter(|_| member.can_receive(len))?
+            .filter(|_| member.can_receive(check_len))?
             .requested_name;
         let resource = Resource {
             namespace: added_namespace(requested_name, topic).to_owned(),

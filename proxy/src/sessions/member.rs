@@ -86,6 +86,7 @@ pub(crate) struct Member {
     started_ms: i64,
     /// Whether the proxy has logged that it ignores this client's namespace (`grpcEnableNamespaces` is off).
     pub(crate) has_warned_of_namespace: AtomicBool,
+    /// The bytes charged against this client's memory limit for its topics and filters.
     pub(crate) subscription_bytes: ByteCount,
     pub(crate) activity: Mutex<Activity>,
     /// Wakes the task that watches the client's rights at the brokers.
@@ -97,7 +98,13 @@ pub(crate) const DEFAULT_GRPC_MESSAGE_LIMIT: usize = 4 << 20;
 
 impl Member {
     pub(super) fn of_sdk(identity: &Identity, headers: &Headers) -> Self {
-        let version = headers.client_version.text().chars().take(32).collect();
+        const MAX_VERSION_CHARS: usize = 32;
+        let version = headers
+            .client_version
+            .text()
+            .chars()
+            .take(MAX_VERSION_CHARS)
+            .collect();
         Self::new(identity, language_of(headers.language.text()), version)
     }
 

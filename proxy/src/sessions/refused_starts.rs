@@ -48,11 +48,11 @@ impl RefusedStarts {
             .publishing
             .iter()
             .flat_map(|publishing| &publishing.topics);
-        let entries = settings
+        let subscriptions = settings
             .subscription
             .iter()
             .flat_map(|subscription| &subscription.subscriptions);
-        let topics = published.chain(entries.flat_map(|entry| &entry.topic));
+        let topics = published.chain(subscriptions.flat_map(|entry| &entry.topic));
         let start = RefusedStart {
             identity: identity.clone(),
             topic_hashes: topics.take(MAX_TOPICS_PER_CLIENT).map(hash_of).collect(),

@@ -31,6 +31,7 @@ impl Drop for Session {
     fn drop(&mut self) {
         if let Some(sessions) = self.sessions.upgrade() {
             let mut all = sessions.all.lock();
+            // Keep the entry if a new session of the same client has already replaced this one.
             if all
                 .get(&self.member.identity)
                 .is_some_and(|known| known.strong_count() == 0)

@@ -82,7 +82,8 @@ impl ClientSlot {
     }
 
     pub(crate) async fn revoked(&self) -> Refusal {
-        let mut receiver = self.revocation.1.clone();
+        let (_, receiver) = &self.revocation;
+        let mut receiver = receiver.clone();
         loop {
             if let Some(refusal) = receiver.borrow_and_update().clone() {
                 return refusal;
@@ -193,6 +194,7 @@ impl ClientSlots {
         let entry = bindings.get(&slot.identity);
         if entry.is_some_and(|entry| std::ptr::eq(entry.slot.as_ptr(), slot)) {
             let removed = bindings.remove(&slot.identity);
+            // Release the lock first: see `SlotEntry::admitted_slot`.
             drop(bindings);
             drop(removed);
         }

@@ -26,13 +26,10 @@ impl TelemetrySender {
         is_first_on_stream: bool,
         poll_interval: Duration,
     ) {
-        // A small first command skips the wait, so that a new client can start: `check_room_for` always allows it.
-        if !is_first_on_stream
-            || self
-                .responses
-                .check_room_for(command.encoded_len())
-                .is_err()
-        {
+        // `check_room_for` always allows a small first command, so that a new client can start.
+        let skips_wait =
+            is_first_on_stream && self.responses.check_room_for(command.encoded_len()).is_ok();
+        if !skips_wait {
             while !self.responses.has_room() {
                 sleep(poll_interval).await;
             }

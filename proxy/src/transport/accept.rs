@@ -101,6 +101,7 @@ async fn serve(
         {
             tracing::warn!(%peer, "PROXY protocol: a connection is refused: {error}");
         }
+        // The proxy is stopping, the peer has sent nothing, or a warning was logged recently.
         _ => {}
     }
 }

@@ -38,6 +38,7 @@ pub(super) struct AuthorityRewriter {
     hpack: HpackState,
 }
 
+/// Splits up to `left` bytes off the front of `bytes`, and subtracts their number from `left`.
 fn take<'a>(bytes: &mut &'a mut [u8], left: &mut usize) -> &'a mut [u8] {
     let len = bytes.len().min(*left);
     *left -= len;
@@ -257,19 +258,22 @@ mod tests {
         [&len[1..], &[kind, flags, 0, 0, 0, 1], payload].concat()
     }
 
-    /// The field among others that look like it, in two frames that divide the block at `cut`.
+    /// A connection's bytes, with a header block that has the encoded field `name` and `value` among others that look
+    /// like `:authority`. The block is sent twice: first divided at `cut` into two frames, and then whole.
     fn connection(name: &[u8], value: &[u8], cut: usize) -> Vec<u8> {
         let others = b"\x3F\xE1\x1F\x83\x0F\x10\x03\x01\x01;\0\x09:authorit\x01;\0\x0B:authorityy\x01;\x44\0";
         let block = [others, name, value, others].concat();
         let (first, second) = block.split_at(cut);
+        let (data, settings, end_headers) = (0, 4, 4);
+        // The pad length, five bytes of priority, the block's first part, and the padding.
         let padded = [&[2, 1, 1, 1, 1, 1], first, &[0, 0]].concat();
         [
             vec![1; PREFACE_LEN],
-            frame(4, 0, b""),
+            frame(settings, 0, b""),
             frame(HEADERS, PADDED | PRIORITY, &padded),
-            frame(CONTINUATION, 4, second),
-            frame(0, PADDED, b"\x01\x01;\0"),
-            frame(HEADERS, 4, &block),
+            frame(CONTINUATION, end_headers, second),
+            frame(data, PADDED, b"\x01\x01;\0"),
+            frame(HEADERS, end_headers, &block),
         ]
         .concat()
     }
@@ -278,11 +282,13 @@ mod tests {
     fn only_the_authority_changes_however_it_is_encoded_and_divided() {
         let in_huffman = [b"\0\x88", AUTHORITY_IN_HUFFMAN].concat();
         let long = |letter| [&[0x7F, 0x80, 1][..], &[letter; 255]].concat();
+        // Each value as sent and as rewritten: a plain one, a Huffman-coded one, and one whose length takes 3 bytes.
         let values = [
             (b"\x03:;:".to_vec(), b"\x03xxx".to_vec()),
             (b"\x81\xFB".to_vec(), b"\x01x".to_vec()),
             (long(b':'), long(b'x')),
         ];
+        // The name as an index in each of the three kinds of literal field, as plain text, and Huffman-coded.
         for name in [
             &b"\x41"[..],
             b"\x01",
@@ -293,8 +299,10 @@ mod tests {
             for (sent, read) in &values {
                 for cut in 1..70 {
                     let mut bytes = connection(name, sent, cut);
-                    let mut frames = AuthorityRewriter::new();
-                    bytes.chunks_mut(cut).for_each(|part| frames.rewrite(part));
+                    let mut rewriter = AuthorityRewriter::new();
+                    bytes
+                        .chunks_mut(cut)
+                        .for_each(|part| rewriter.rewrite(part));
                     assert_eq!(bytes, connection(name, read, cut));
                 }
             }
@@ -304,10 +312,10 @@ mod tests {
     fn rewritten_in_parts(sent: &[u8], mut next_len: impl FnMut() -> usize) -> Vec<u8> {
         let mut bytes = sent.to_vec();
         let mut rest = &mut bytes[..];
-        let mut frames = AuthorityRewriter::new();
+        let mut rewriter = AuthorityRewriter::new();
         while !rest.is_empty() {
-            frames.rewrite(take(&mut rest, &mut next_len()));
-            assert!(frames.header.len() <= FRAME_HEADER_LEN);
+            rewriter.rewrite(take(&mut rest, &mut next_len()));
+            assert!(rewriter.header.len() <= FRAME_HEADER_LEN);
         }
         bytes
     }
@@ -352,8 +360,8 @@ mod tests {
     fn damaged_blocks_cause_no_panic() {
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..2000 {
-            let least = random.u8(..);
-            let block: Vec<u8> = (0..random.u8(..)).map(|_| random.u8(least..)).collect();
+            let min_byte = random.u8(..);
+            let block: Vec<u8> = (0..random.u8(..)).map(|_| random.u8(min_byte..)).collect();
             AuthorityRewriter::default()
                 .rewrite(&mut frame(HEADERS, random.u8(..), &block).repeat(2));
         }

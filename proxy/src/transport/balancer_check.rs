@@ -2,7 +2,7 @@
 //!
 //! `/readyz` is unsuitable for this: it also fails while a node shuts down cleanly or has a full disk, so the balancer
 //! would cut off clients that are being served. `/servingz` is answered without TLS, and even at the connection limit,
-//! so that it works with any settings. It reveals only whether the proxy is dismissing its clients.
+//! so that it works with any settings. The answer reveals only whether the proxy is dismissing its clients.
 
 use std::io;
 

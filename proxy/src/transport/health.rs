@@ -62,38 +62,41 @@ fn status_of(proxy: &ProxyState) -> i32 {
 }
 
 fn watch(connection: Arc<Connection>, is_known_service: bool) -> Frames {
-    let changes = stream::unfold((connection, None), move |(connection, last)| async move {
-        let proxy = &connection.proxy;
-        let context = &proxy.context;
-        loop {
-            let has_stopped = context.stopping.is_cancelled();
-            let next_shutdown_stage = if proxy.draining.is_cancelled() {
-                &context.stopping
-            } else {
-                &proxy.draining
-            };
-            let status = if is_known_service {
-                status_of(proxy)
-            } else {
-                serving_status::SERVICE_UNKNOWN
-            };
-            if last != Some(status) {
-                let frame = connection
-                    .shared
-                    .responses
-                    .encode(&HealthCheckResponse { status });
-                return Some((Ok(frame), (connection, Some(status))));
+    let changes = stream::unfold(
+        (connection, None),
+        move |(connection, last_sent)| async move {
+            let proxy = &connection.proxy;
+            let context = &proxy.context;
+            loop {
+                let has_stopped = context.stopping.is_cancelled();
+                let next_shutdown_stage = if proxy.draining.is_cancelled() {
+                    &context.stopping
+                } else {
+                    &proxy.draining
+                };
+                let status = if is_known_service {
+                    status_of(proxy)
+                } else {
+                    serving_status::SERVICE_UNKNOWN
+                };
+                if last_sent != Some(status) {
+                    let frame = connection
+                        .shared
+                        .responses
+                        .encode(&HealthCheckResponse { status });
+                    return Some((Ok(frame), (connection, Some(status))));
+                }
+                if has_stopped {
+                    return None;
+                }
+                let _ = timeout(
+                    context.timings.health_watch,
+                    next_shutdown_stage.cancelled(),
+                )
+                .await;
             }
-            if has_stopped {
-                return None;
-            }
-            let _ = timeout(
-                context.timings.health_watch,
-                next_shutdown_stage.cancelled(),
-            )
-            .await;
-        }
-    });
+        },
+    );
     let end = tonic::Status::unavailable("the proxy stops");
     Frames::Stream(changes.chain(stream::iter([Err(end)])).boxed())
 }

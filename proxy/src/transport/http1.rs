@@ -23,8 +23,7 @@ use crate::wire::memory::CONNECTION_BYTES;
 pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
     let context = &connection.proxy.context;
     let read_timeout = context.timings.request_read_timeout;
-    // hyper refuses a malformed request without a reason. Withhold that refusal, so that a better one can be written
-    // below.
+    // hyper's refusal of a malformed request gives no reason. Withhold it, so that a better one can be written below.
     stream.correction = Correction::WithholdEmptyRefusal;
     let mut serving = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -57,7 +56,8 @@ pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
         .map(|failure| Answer::before_routing(explain(&failure, read_timeout)));
     let closing = async {
         if let Some(refusal) = refusal {
-            write_last(&mut stream, count(connection, refusal)).await?;
+            let response = count(connection, refusal);
+            write_last(&mut stream, response).await?;
         }
         // Read and discard the rest of the request, because many clients read the answer only after they have written
         // everything. Closing a socket with unread bytes would reset it, and the client would not learn why an

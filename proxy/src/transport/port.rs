@@ -90,6 +90,7 @@ impl ProxyState {
     }
 }
 
+/// The number of calls, by method and status code.
 #[derive(Default)]
 pub(crate) struct CallCounts(Mutex<BTreeMap<(&'static str, i32), u64>>);
 

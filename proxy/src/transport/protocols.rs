@@ -73,11 +73,11 @@ pub(super) async fn serve(
 /// Returns `None` for a load balancer's health check, or if the peer closes before its protocol is known.
 async fn open(proxy: &ProxyState, socket: TcpStream) -> io::Result<Option<Peeked>> {
     socket.set_nodelay(true)?;
-    let mut start = [0; balancer_check::REQUEST_START.len()];
-    if socket.peek(&mut start).await.unwrap_or(0) == 0 {
+    let mut request_start = [0; balancer_check::REQUEST_START.len()];
+    if socket.peek(&mut request_start).await.unwrap_or(0) == 0 {
         return Ok(None);
     }
-    if start == balancer_check::REQUEST_START {
+    if request_start == balancer_check::REQUEST_START {
         // A balancer may disconnect at any moment, so errors are not logged.
         let _ = balancer_check::answer(socket, &proxy.gateway.dismissal).await;
         return Ok(None);
@@ -124,7 +124,8 @@ async fn serve_remoting(
         proxy.log_connection_failure(peer, &refusal_reason);
         Some(refusal_reason.to_owned())
     };
-    match FrameStream::from_socket(stream, &[REMOTING_FIRST_BYTE], &proxy.gateway.budget) {
+    let already_read = [REMOTING_FIRST_BYTE];
+    match FrameStream::from_socket(stream, &already_read, &proxy.gateway.budget) {
         Ok(stream) => relay::serve(proxy.gateway.clone(), client, stream, refusal_reason).await,
         Err(error) => proxy.log_connection_failure(peer, &error),
     }

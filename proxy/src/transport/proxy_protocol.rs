@@ -17,7 +17,7 @@ const V2_COMMAND_PROXY: u8 = 0x21;
 const V2_FAMILY_TCP4: u8 = 0x11;
 const V2_FAMILY_TCP6: u8 = 0x21;
 
-/// Returns `None` if the connection ends or stays silent, as in a port probe.
+/// Returns the client's address, or `None` if the connection ends or stays silent, as in a port probe.
 ///
 /// A peer in `balancers` must send the header, and any other peer must not. If the header were optional, a client could
 /// forge its address by sending a header through a balancer that adds none.
@@ -79,7 +79,14 @@ async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
     let words: Vec<&str> = line.trim_end().split(' ').collect();
     match words[..] {
         [_, "UNKNOWN", ..] => Ok(None),
-        [_, "TCP4" | "TCP6", ip, _, port, _] => match (ip.parse(), port.parse()) {
+        [
+            _,
+            "TCP4" | "TCP6",
+            ip,
+            _destination_ip,
+            port,
+            _destination_port,
+        ] => match (ip.parse(), port.parse()) {
             (Ok(ip), Ok(port)) => Ok(Some(SocketAddr::new(ip, port))),
             _ => Err(malformed_header()),
         },
@@ -90,16 +97,16 @@ async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
 async fn read_binary(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<SocketAddr>> {
     let [command, family] = stream.read_u16().await?.to_be_bytes();
     let len = stream.read_u16().await?;
-    let mut rest = stream.take(len.into());
+    let mut payload = stream.take(len.into());
     let client = match (command, family) {
-        (V2_COMMAND_PROXY, V2_FAMILY_TCP4) => Some(read_source::<4>(&mut rest).await?),
-        (V2_COMMAND_PROXY, V2_FAMILY_TCP6) => Some(read_source::<16>(&mut rest).await?),
+        (V2_COMMAND_PROXY, V2_FAMILY_TCP4) => Some(read_source::<4>(&mut payload).await?),
+        (V2_COMMAND_PROXY, V2_FAMILY_TCP6) => Some(read_source::<16>(&mut payload).await?),
         (V2_COMMAND_PROXY | V2_COMMAND_LOCAL, _) => None,
         _ => return Err(malformed_header()),
     };
     // Skip the optional extensions that follow the addresses.
-    tokio::io::copy(&mut rest, &mut tokio::io::sink()).await?;
-    if rest.limit() > 0 {
+    tokio::io::copy(&mut payload, &mut tokio::io::sink()).await?;
+    if payload.limit() > 0 {
         return Err(malformed_header());
     }
     Ok(client)
@@ -135,6 +142,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_form_is_read_to_its_end_and_no_further() {
+        // An empty `client` means that the header names none.
         for (header, client) in [
             (
                 b"PROXY TCP4 192.0.2.1 192.0.2.2 7 8\r\n".to_vec(),
@@ -201,11 +209,11 @@ mod tests {
             let in_parts = read_header(&mut first.chain(second)).await.ok();
             assert_eq!(in_parts, result, "seed {seed}");
 
-            let read = bytes.len() - rest.len();
-            let end = if let Some([_, _, high, low, ..]) = bytes.strip_prefix(V2_SIGNATURE) {
+            let read_len = bytes.len() - rest.len();
+            let header_len = if let Some([_, _, high, low, ..]) = bytes.strip_prefix(V2_SIGNATURE) {
                 Some(V2_SIGNATURE.len() + 4 + usize::from(u16::from_be_bytes([*high, *low])))
             } else {
-                assert!(read <= MAX_V1_LINE_BYTES, "seed {seed}");
+                assert!(read_len <= MAX_V1_LINE_BYTES, "seed {seed}");
                 bytes
                     .windows(2)
                     .position(|pair| pair == b"\r\n")
@@ -213,7 +221,7 @@ mod tests {
             };
             if result.is_some() {
                 accepted += 1;
-                assert_eq!(Some(read), end, "seed {seed}");
+                assert_eq!(Some(read_len), header_len, "seed {seed}");
             }
         }
         assert!(accepted > 1000, "only {accepted} headers were valid");

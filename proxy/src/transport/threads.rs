@@ -101,22 +101,24 @@ mod tests {
     async fn connections_spread_evenly_keep_their_tasks_and_end_with_the_threads() {
         let mut threads = ConnectionThreads::new();
         let (sender, mut seen) = mpsc::unbounded_channel();
-        let mut ids = Vec::new();
+        let mut thread_ids = Vec::new();
         for _ in 0..4 {
             let sender = sender.clone();
             threads.spawn(async move {
-                let of_task = tokio::spawn(async { std::thread::current().id() })
+                let task_thread = tokio::spawn(async { std::thread::current().id() })
                     .await
                     .unwrap();
-                sender.send([std::thread::current().id(), of_task]).unwrap();
+                sender
+                    .send([std::thread::current().id(), task_thread])
+                    .unwrap();
                 std::future::pending().await
             });
-            let [own, of_task] = seen.recv().await.unwrap();
-            assert_eq!(own, of_task);
-            ids.push(own);
+            let [connection_thread, task_thread] = seen.recv().await.unwrap();
+            assert_eq!(connection_thread, task_thread);
+            thread_ids.push(connection_thread);
         }
-        assert_ne!(ids[0], ids[1]);
-        assert_eq!(ids[..2], ids[2..]);
+        assert_ne!(thread_ids[0], thread_ids[1]);
+        assert_eq!(thread_ids[..2], thread_ids[2..]);
         drop((threads, sender));
         assert_eq!(seen.recv().await, None);
     }

@@ -22,9 +22,9 @@ pub(crate) struct Connector {
     outbox: SharedOutbox,
 }
 
-/// Wraps the dialer of in-process brokers, so that it always dials within the runtime that is current now. Dialing
-/// starts the broker's end of the connection on the current runtime. That must not be one of the proxy's connection
-/// threads, because a broker's handlers may block.
+/// Wraps the dialer of in-process brokers, so that it always dials within the runtime of this function's caller.
+/// Dialing starts the broker's end of the connection on the runtime that dials. The broker's end must not run on one of
+/// the proxy's connection threads, because a broker's handlers may block.
 fn in_current_runtime(dial: Dialer) -> Dialer {
     let runtime = Handle::current();
     Arc::new(move |address| {

@@ -104,8 +104,8 @@ impl Reachability {
     }
 }
 
-/// Warns if the proxy was healthy before, or if the outage has just become `NoBrokerAnswers`. Missing name servers or
-/// masters are therefore not logged at startup, since a proxy may start before its cluster.
+/// True if the proxy was healthy before, or if the outage has just become `NoBrokerAnswers`. So missing name servers or
+/// masters cause no warning at startup, because a proxy may start before its cluster.
 fn should_warn(outage: &Outage, before: Option<&Outage>) -> bool {
     match before {
         None => true,

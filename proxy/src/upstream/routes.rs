@@ -11,6 +11,7 @@ use std::time::Duration;
 use minimq_protocol::body::{ClusterInfo, TopicRouteData};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::WITH_ABSENT_SETS;
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::internal::catalog::map::announces_inactive_set;
 use minimq_protocol::{Command, perm};
 use minimq_remoting::{Client, ClientConfig, ClientTls, TlsError};
@@ -60,7 +61,7 @@ impl Route {
                 .broker_datas
                 .iter()
                 .find(|set| set.broker_name == queues.broker_name);
-            let count = |is_allowed, count: i32| {
+            let usable_queues = |is_allowed, count: i32| {
                 if is_allowed {
                     count.clamp(0, MAX_QUEUES)
                 } else {
@@ -76,10 +77,13 @@ impl Route {
                     .and_then(|set| set.cluster.clone())
                     .unwrap_or_default(),
                 master: addresses
-                    .and_then(|set| set.broker_addrs.get(&0))
+                    .and_then(|set| set.broker_addrs.get(&MASTER_ID))
                     .map(|address| Arc::from(&**address)),
-                read_queues: count(perm::is_readable(queues.perm), queues.read_queue_nums),
-                write_queues: count(perm::is_writable(queues.perm), queues.write_queue_nums),
+                read_queues: usable_queues(perm::is_readable(queues.perm), queues.read_queue_nums),
+                write_queues: usable_queues(
+                    perm::is_writable(queues.perm),
+                    queues.write_queue_nums,
+                ),
                 absent_since: None,
             }
         });
@@ -187,12 +191,12 @@ impl Routes {
         let called_at = Instant::now();
         let mut last_fetch = topic.last_fetch.lock().await;
         let cached_route = topic.cached.lock().as_ref().map(|(route, _)| route.clone());
-        if let Some(last) = cached_route.clone().filter(|_| {
+        if let Some(fresh_route) = cached_route.clone().filter(|_| {
             last_fetch
                 .as_ref()
                 .is_some_and(|(at, _)| *at + max_age > called_at)
         }) {
-            return Ok(last);
+            return Ok(fresh_route);
         }
         // Another caller's fetch failed while this one waited for the lock. Reuse that failure, so that the waiting
         // callers do not time out one after the other.
@@ -254,13 +258,13 @@ impl Routes {
             // A set has disappeared from the route. If the cluster info lists its master, the topic was deleted there.
             // Otherwise the set is down, and is kept. Fetch the route again after the cluster info, so that a master
             // that has just come back is not mistaken for a deletion.
-            let cluster = self.fetch_cluster_info().await?.broker_addr_table;
+            let registered_sets = self.fetch_cluster_info().await?.broker_addr_table;
             route = self.fetch_registered_route(topic).await?;
             let absent = previous_sets.iter().filter(|broker| {
                 route.broker(&broker.name).is_none()
-                    && !cluster
+                    && !registered_sets
                         .get(&broker.name)
-                        .is_some_and(|set| set.broker_addrs.contains_key(&0))
+                        .is_some_and(|set| set.broker_addrs.contains_key(&MASTER_ID))
                     && broker
                         .absent_since
                         .is_none_or(|since| since.elapsed() < self.timings.route_retention)
@@ -314,7 +318,7 @@ impl Routes {
             .broker_addr_table
             .into_values();
         Ok(brokers
-            .filter_map(|mut broker| broker.broker_addrs.remove(&0).map(Arc::from))
+            .filter_map(|mut broker| broker.broker_addrs.remove(&MASTER_ID).map(Arc::from))
             .collect())
     }
 
@@ -330,7 +334,7 @@ impl Routes {
             .filter_map(|mut broker| {
                 Some((
                     broker.cluster.as_deref() == Some(local_cluster),
-                    broker.broker_addrs.remove(&0)?,
+                    broker.broker_addrs.remove(&MASTER_ID)?,
                 ))
             })
             .collect();
@@ -348,6 +352,7 @@ impl Routes {
     /// proxies agree.
     pub(crate) fn masters_for_new_topic(&self, template: &Route) -> Vec<Arc<str>> {
         let clusters = template.brokers.iter().map(|broker| &broker.cluster);
+        // `DEFAULT_CLUSTER` comes first, and then the other clusters by name.
         let first = clusters.min_by_key(|name| (*name != DEFAULT_CLUSTER, *name));
         let preferred = self.cluster_name.as_ref().or(first);
         let brokers = template
@@ -363,15 +368,15 @@ impl Routes {
         let timeout = self.timings.name_server_timeout;
         let count = self.name_servers.len();
         let mut last_error = String::new();
-        for at in (first..first + count).map(|step| step % count) {
-            let addr = &self.name_servers[at];
+        for index in (first..first + count).map(|step| step % count) {
+            let addr = &self.name_servers[index];
             // Advance `preferred_name_server` before the call, so that the next caller starts with another name server
             // if this one hangs and this caller is cancelled.
             self.preferred_name_server
-                .store((at + 1) % count, Ordering::Relaxed);
+                .store((index + 1) % count, Ordering::Relaxed);
             match self.client.call(addr, request.clone(), timeout).await {
                 Ok(answer) => {
-                    self.preferred_name_server.store(at, Ordering::Relaxed);
+                    self.preferred_name_server.store(index, Ordering::Relaxed);
                     return Ok(answer);
                 }
                 Err(error) => {

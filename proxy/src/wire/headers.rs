@@ -105,17 +105,17 @@ mod tests {
 
     #[test]
     fn credentials_are_read_as_each_sdk_writes_them() {
-        let of = |credential| {
+        let header_with = |credential| {
             format!(
                 "MQv2-HMAC-SHA1 Credential={credential}, SignedHeaders=x-mq-date-time, Signature=AB"
             )
         };
-        assert_eq!(parse_credential(&of("key")), Some(("key", "AB")));
+        assert_eq!(parse_credential(&header_with("key")), Some(("key", "AB")));
         assert_eq!(
-            parse_credential(&of("key=/region/Rocketmq")),
+            parse_credential(&header_with("key=/region/Rocketmq")),
             Some(("key=", "AB"))
         );
-        assert_eq!(parse_credential(&of("")), None);
+        assert_eq!(parse_credential(&header_with("")), None);
         assert_eq!(parse_credential("Credential=key"), None);
     }
 

@@ -28,8 +28,8 @@ const TRACE_CONTEXT: &str = "TRACE_CONTEXT";
 const EMPTY_PROPERTIES: &str = "__EMPTY_PROPERTIES";
 /// Separates the names in `EMPTY_PROPERTIES`. It cannot occur in a name, since control characters are refused.
 const NAME_LIST_SEPARATOR: &str = "\t";
-/// Reserved property names besides those of RocketMQ 4.x and timers. RocketMQ 5.5 reserves some of them, and the rest
-/// store fields of the gRPC message.
+/// The property names that are reserved in addition to those of RocketMQ 4.x and of timers. Each name is either
+/// reserved by RocketMQ 5.5, or stores a field of the gRPC message.
 const RESERVED: [&str; 19] = [
     EMPTY_PROPERTIES,
     BORN_HOST,
@@ -144,8 +144,8 @@ pub(crate) fn validate(
         );
     }
     let keys = system.keys.join(" ");
-    let born = born_ms.to_string();
-    let due = system
+    let born_text = born_ms.to_string();
+    let due_text = system
         .delivery_timestamp
         .as_ref()
         .map(|due| due.ms().to_string());
@@ -163,11 +163,11 @@ pub(crate) fn validate(
         (property::KEYS, Some(&keys)),
         (property::UNIQ_KEY, Some(&system.message_id)),
         (property::SHARDING_KEY, system.message_group.as_deref()),
-        (property::TIMER_DELIVER_MS, due.as_deref()),
+        (property::TIMER_DELIVER_MS, due_text.as_deref()),
         (property::PRIORITY, priority.as_deref()),
         (TRACE_CONTEXT, system.trace_context.as_deref()),
         (BORN_HOST, Some(&system.born_host)),
-        (BORN_TIMESTAMP, Some(&born)),
+        (BORN_TIMESTAMP, Some(&born_text)),
         (property::TRAN_MSG, is_transactional.then_some("true")),
         (
             property::CHECK_IMMUNITY_TIME_IN_SECONDS,
@@ -317,6 +317,7 @@ fn check_properties(user: &[Property], system: &SystemProperties) -> Result<()> 
 
 /// Only `TRANSACTION` is taken from the declared type. The other types follow from the fields that are set.
 fn validated_message_type(system: &SystemProperties) -> Result<i32> {
+    // The type 0 is "unspecified". The one between `TRANSACTION` and `PRIORITY` is for RocketMQ's lite topics.
     require(
         matches!(
             system.message_type,
@@ -367,7 +368,7 @@ impl HostTextCache {
     }
 }
 
-/// The body is decompressed, because no compression suits all SDKs.
+/// Converts a stored record to a gRPC message. The body is decompressed, because no compression suits all SDKs.
 pub(crate) fn from_record(
     record: &MessageView,
     topic: &Option<Resource>,

@@ -344,8 +344,10 @@ impl Time {
 
     /// The value in milliseconds, rounded up so that no timed message is delivered early.
     pub fn ms(&self) -> i64 {
-        let part = (i64::from(self.nanos) + 999_999).div_euclid(1_000_000);
-        self.seconds.saturating_mul(1000).saturating_add(part)
+        let subsecond_ms = (i64::from(self.nanos) + 999_999).div_euclid(1_000_000);
+        self.seconds
+            .saturating_mul(1000)
+            .saturating_add(subsecond_ms)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads the gRPC messages of a request body. Each has a 5-byte prefix: a compression flag and its length.
+//! Reads the gRPC messages of a request body. Each has a 5-byte prefix: a compression flag and the message's length.
 //!
 //! Memory is allocated as the bytes arrive, so a client cannot reserve memory just by announcing a large length.
 

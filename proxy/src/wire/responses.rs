@@ -22,6 +22,7 @@ const CONNECTION_SHARE_DIVISOR: u64 = 4;
 const SMALL_RESPONSE_BYTES: usize = 4 << 10;
 /// A compression flag and a 32-bit length.
 const PREFIX_LEN: usize = 5;
+const NOT_COMPRESSED: u8 = 0;
 
 pub(crate) enum Frames {
     /// The only response of a unary call. `None` once it has been taken for sending.
@@ -65,7 +66,7 @@ impl AsRef<[u8]> for UnsentResponse {
 pub(crate) fn append(message: &impl Message, out: &mut Vec<u8>) {
     let len = message.encoded_len();
     out.reserve(PREFIX_LEN + len);
-    out.put_u8(0);
+    out.put_u8(NOT_COMPRESSED);
     out.put_u32(len as u32);
     message.encode_raw(out);
 }

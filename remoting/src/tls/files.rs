@@ -116,6 +116,7 @@ pub(super) fn read_chain(setting: &'static str, path: &Path) -> Result<Chain, Tl
 }
 
 pub(super) fn file_expiry_warning(path: &Path) -> Option<String> {
+    // The setting's name appears only in errors, which are discarded here.
     expiry_warning(&read_certificates("", path).ok()?, path)
 }
 
@@ -135,12 +136,10 @@ fn not_after(certificate: &[u8]) -> Option<DateTime> {
         let mut members = SliceReader::new(outer.value()).ok()?;
         std::iter::from_fn(|| AnyRef::decode(&mut members).ok()).nth(index)
     }
-    // Descend to `tbsCertificate` (member 0), its `validity` (4, after version, serial number, algorithm and issuer),
-    // and `notAfter` (1).
-    let end = nth_member(
-        nth_member(nth_member(AnyRef::from_der(certificate).ok()?, 0)?, 4)?,
-        1,
-    )?;
+    let tbs_certificate = nth_member(AnyRef::from_der(certificate).ok()?, 0)?;
+    // `validity` follows version, serial number, algorithm and issuer. It holds `notBefore` and `notAfter`.
+    let validity = nth_member(tbs_certificate, 4)?;
+    let end = nth_member(validity, 1)?;
     let utc_time = UtcTime::try_from(end).map(|time| time.to_date_time());
     utc_time
         .or_else(|_| GeneralizedTime::try_from(end).map(|time| time.to_date_time()))
@@ -176,7 +175,7 @@ pub(super) fn read_key(
             path.display()
         ))
     };
-    let private = match (pem.find("-----BEGIN ENCRYPTED PRIVATE KEY"), password) {
+    let key = match (pem.find("-----BEGIN ENCRYPTED PRIVATE KEY"), password) {
         // OpenSSL's legacy PEM encryption, which is not supported.
         _ if pem.contains("Proc-Type: 4,ENCRYPTED") => {
             return Err(decryption_error(&"it is not in PKCS #8"));
@@ -190,11 +189,8 @@ pub(super) fn read_key(
         }
     };
     // Load the key once, so that an unsupported algorithm is reported with the file's name.
-    match provider()
-        .key_provider
-        .load_private_key(private.clone_key())
-    {
-        Ok(_) => Ok(private),
+    match provider().key_provider.load_private_key(key.clone_key()) {
+        Ok(_) => Ok(key),
         Err(_) => Err(file_error(
             &"the key is not RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519. Make a new one with \
               `openssl genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:2048 -out new.key`, and a certificate for it",

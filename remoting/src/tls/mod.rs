@@ -51,8 +51,8 @@ pub enum ClientAuth {
     Require,
 }
 
-/// TLS settings of a server. As in RocketMQ, the default accepts both plain and TLS connections on each port. Its
-/// certificate is generated at startup, so clients cannot verify it.
+/// TLS settings of a server. As in RocketMQ, the default accepts both plain and TLS connections on each port. The
+/// default certificate is generated at startup, so clients cannot verify it.
 #[derive(Debug, Clone)]
 pub struct ServerTls {
     /// `tls.server.mode`
@@ -151,7 +151,7 @@ impl ServerTls {
                 Some("enforcing") => TlsMode::Enforcing,
                 _ => TlsMode::Permissive,
             },
-            test_mode: flag(&value, "tls.test.mode.enable", true),
+            test_mode: flag_or(&value, "tls.test.mode.enable", true),
             client_auth: match value("tls.server.need.client.auth").as_deref() {
                 Some("optional") => ClientAuth::Optional,
                 Some("require") => ClientAuth::Require,
@@ -160,7 +160,7 @@ impl ServerTls {
             key_path: path("tls.server.keyPath"),
             key_password: non_empty(&value, "tls.server.keyPassword"),
             cert_path: path("tls.server.certPath"),
-            auth_client: flag(&value, "tls.server.authClient", false),
+            auth_client: flag_or(&value, "tls.server.authClient", false),
             trust_cert_path: path("tls.server.trustCertPath"),
         }
     }
@@ -218,12 +218,12 @@ impl ClientTls {
     pub fn from_keys(value: impl Fn(&str) -> Option<String>) -> Self {
         let path = |key| non_empty(&value, key).map(PathBuf::from);
         Self {
-            enable: flag(&value, "tls.enable", false),
-            test_mode: flag(&value, "tls.test.mode.enable", true),
+            enable: flag_or(&value, "tls.enable", false),
+            test_mode: flag_or(&value, "tls.test.mode.enable", true),
             key_path: path("tls.client.keyPath"),
             key_password: non_empty(&value, "tls.client.keyPassword"),
             cert_path: path("tls.client.certPath"),
-            auth_server: flag(
+            auth_server: flag_or(
                 &value,
                 "tls.client.authServer",
                 path("tls.client.trustCertPath").is_some(),
@@ -238,7 +238,7 @@ fn non_empty(value: &impl Fn(&str) -> Option<String>, key: &str) -> Option<Strin
     value(key).filter(|text| !text.is_empty())
 }
 
-fn flag(value: &impl Fn(&str) -> Option<String>, key: &str, default: bool) -> bool {
+fn flag_or(value: &impl Fn(&str) -> Option<String>, key: &str, default: bool) -> bool {
     value(key).map_or(default, |word| word.eq_ignore_ascii_case("true"))
 }
 
@@ -352,11 +352,11 @@ mod tests {
         assert!(!client.enable && !client.test_mode);
         assert_eq!(client.cert_path, None);
 
-        let nothing = ServerTls::from_keys(|_| None);
-        assert_eq!(nothing.mode, TlsMode::Permissive);
-        assert!(nothing.test_mode && !ClientTls::from_keys(|_| None).enable);
-        let odd =
+        let defaults = ServerTls::from_keys(|_| None);
+        assert_eq!(defaults.mode, TlsMode::Permissive);
+        assert!(defaults.test_mode && !ClientTls::from_keys(|_| None).enable);
+        let capitalised =
             ServerTls::from_keys(|key| (key == "tls.server.mode").then(|| "Enforcing".into()));
-        assert_eq!(odd.mode, TlsMode::Permissive);
+        assert_eq!(capitalised.mode, TlsMode::Permissive);
     }
 }

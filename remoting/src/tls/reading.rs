@@ -53,7 +53,8 @@ fn read_records<Side>(
     if read_limit < MAX_RECORD_LEN || !session.wants_read() {
         return Ok(());
     }
-    let mut encrypted = buffer_pool::take(buffer_pool::class_above(read_limit));
+    let size_class = buffer_pool::class_above(read_limit);
+    let mut encrypted = buffer_pool::take(size_class);
     if poll_read_buf(
         Pin::new(socket),
         cx,

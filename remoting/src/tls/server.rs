@@ -60,8 +60,8 @@ impl Configs {
         // `read_record` has taken the ClientHello from the socket, so pass it to rustls here.
         let mut refusal = None;
         let accept = TlsAcceptor::from(config.clone()).accept_with(stream, |connection| {
-            let mut rest = &record[..];
-            while !rest.is_empty() && connection.read_tls(&mut rest).is_ok_and(|len| len > 0) {}
+            let mut unread = &record[..];
+            while !unread.is_empty() && connection.read_tls(&mut unread).is_ok_and(|len| len > 0) {}
             refusal = connection.process_new_packets().err();
         });
         match refusal {
@@ -78,12 +78,14 @@ impl Configs {
 impl Acceptor {
     /// Reads the certificate files, so that errors are reported at startup. Returns `None` if TLS is disabled.
     pub fn new(settings: ServerTls) -> Result<Option<Arc<Self>>, TlsError> {
-        Self::build(settings, false)
+        let is_grpc = false;
+        Self::build(settings, is_grpc)
     }
 
     /// As [`Acceptor::new`], for a port that speaks HTTP/2.
     pub fn for_grpc(settings: ServerTls) -> Result<Option<Arc<Self>>, TlsError> {
-        Self::build(settings, true)
+        let is_grpc = true;
+        Self::build(settings, is_grpc)
     }
 
     fn build(settings: ServerTls, is_grpc: bool) -> Result<Option<Arc<Self>>, TlsError> {
@@ -212,11 +214,11 @@ fn self_signed_certificate() -> Result<(Chain, PrivateKeyDer<'static>), TlsError
 
 #[cfg(feature = "generated-certificate")]
 fn self_signed_certificate() -> Result<(Chain, PrivateKeyDer<'static>), TlsError> {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])
+    let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()])
         .map_err(|error| TlsError::unusable("certificate for the test mode", error))?;
-    let key = PrivateKeyDer::try_from(made.signing_key.serialize_der())
+    let key = PrivateKeyDer::try_from(generated.signing_key.serialize_der())
         .map_err(|error| TlsError::unusable("key for the test mode", error))?;
-    Ok((vec![made.cert.der().clone()], key))
+    Ok((vec![generated.cert.der().clone()], key))
 }
 
 fn client_verifier(settings: &ServerTls) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {

@@ -176,6 +176,8 @@ mod tests {
         let vector = |content: &[u8]| [&[0, content.len() as u8], content].concat();
         let names = vector(&[vec![0], vector(name.as_bytes())].concat());
         let extensions = vector(&[SERVER_NAME.to_vec(), vector(&names)].concat());
+        // After the record's header and the message type, the 41 zeros are the message's length, the version, the
+        // random number, and three empty vectors.
         [&[0x16, 3, 1, 0, 0, CLIENT_HELLO][..], &[0; 41], &extensions].concat()
     }
 

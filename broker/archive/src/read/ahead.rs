@@ -16,7 +16,7 @@ const MAX_DISTANCE: usize = 6 << 20;
 /// The distance grows by this factor with each block that a consumer enters.
 const GROWTH_FACTOR: usize = 4;
 const BLOCKS_PER_REQUEST: usize = 4;
-const MAX_SEGMENTS: usize = 16;
+const MAX_SEGMENTS_AHEAD: usize = 16;
 /// A consumer that has not read for this long gives up its share of the cache.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_STREAMS: usize = 1024;
@@ -121,8 +121,8 @@ impl Reader {
 
     /// Starts loading the blocks within `distance` after `block`. Returns whether all of them could be requested.
     fn prefetch_after(&self, topic: Topic<'_>, block: &BlockInfo, distance: usize) -> bool {
-        let per_request = (distance / BLOCK_LENGTH).clamp(1, BLOCKS_PER_REQUEST);
-        let max_segments = (1 + distance / BLOCK_LENGTH).min(MAX_SEGMENTS);
+        let blocks_per_request = (distance / BLOCK_LENGTH).clamp(1, BLOCKS_PER_REQUEST);
+        let max_segments = (1 + distance / BLOCK_LENGTH).min(MAX_SEGMENTS_AHEAD);
         let mut remaining_bytes = distance;
         let mut has_all_indexes = true;
         for segment in topic.segments.iter().take(max_segments) {
@@ -153,7 +153,7 @@ impl Reader {
                 // alone. The next iterations ask for some of these blocks again, which the loader ignores.
                 let following = opened.index.blocks[block_number..block_numbers.end]
                     .iter()
-                    .take(per_request);
+                    .take(blocks_per_request);
                 let count = following
                     .take_while(|block| block.length as usize <= BLOCK_LENGTH)
                     .count();

@@ -23,15 +23,19 @@ impl Reader {
         queue_id: i32,
         offset: i64,
     ) -> io::Result<Option<Gap>> {
+        let from_position = 0;
         // Only the first segment in which the queue ends after `offset` can cover the offset.
-        let next_segment = match self.first_ending_after(topic, 0, queue_id, offset).await? {
+        let next_position = match self
+            .first_ending_after(topic, from_position, queue_id, offset)
+            .await?
+        {
             Some((_, opened)) if opened.index.starts_at_or_before(queue_id, offset) => {
                 return Ok(None);
             }
             Some((position, _)) => position,
             None => topic.segments.len(),
         };
-        let Some(previous) = topic.segments[..next_segment].last() else {
+        let Some(previous) = topic.segments[..next_position].last() else {
             return Ok(Some(Gap::AtStart));
         };
         // The previous segment knows where the queue ended before the gap, but may have no record of the queue. So
@@ -45,7 +49,7 @@ impl Reader {
             - 1;
         Ok(Some(
             match self
-                .first_ending_after(topic, 0, queue_id, last_before_gap)
+                .first_ending_after(topic, from_position, queue_id, last_before_gap)
                 .await?
             {
                 Some((position, opened))

@@ -1,6 +1,7 @@
 //! Downloads and caches parts of segments.
 //!
-//! Each storage request runs as its own task, so it completes even if its reader has given up.
+//! Each storage request runs as its own task, so it completes even if its reader has given up. A request is
+//! *outstanding* while it is queued or running.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -32,12 +33,13 @@ const MAX_OUTSTANDING_FOR_READ_AHEAD: usize = 24;
 const MAX_RUNNING_PER_SEGMENT: usize = 24;
 const PROMPT_OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_SUSPECT_SEGMENTS: usize = 4096;
-/// Counts both running and queued requests.
 const MAX_OUTSTANDING: usize = 4096;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const FAILURE_REPORT_PERIOD: Duration = Duration::from_secs(60);
 const INDEX_CACHE_BYTES: usize = 8 << 20;
 const PAGE_CACHE_BYTES: usize = 2 << 20;
+/// The part number in the cache key of an index. A segment has only one index.
+const INDEX_PART: usize = 0;
 
 /// Statistics of a reader since its creation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -157,8 +159,7 @@ impl Loader {
         segment: &Segment,
     ) -> io::Result<OpenSegment> {
         let id = self.id_hasher.hash_one((topic, segment));
-        // A segment has only one index, so the part's number is 0.
-        let (part, claim) = self.indexes.find_or_claim((id, 0));
+        let (part, claim) = self.indexes.find_or_claim((id, INDEX_PART));
         if let Some(claim) = claim {
             let storage = self.storage.clone();
             let name = segment.name(topic);
@@ -179,7 +180,11 @@ impl Loader {
         segment: &Segment,
     ) -> Option<OpenSegment> {
         let id = self.id_hasher.hash_one((topic, segment));
-        if let Some(index) = self.indexes.find((id, 0)).and_then(Part::if_loaded) {
+        if let Some(index) = self
+            .indexes
+            .find((id, INDEX_PART))
+            .and_then(Part::if_loaded)
+        {
             return Some(OpenSegment { id, index });
         }
         if self.suspect_segments.lock().contains(&id) {
@@ -218,9 +223,9 @@ impl Loader {
                         &index.pages[number],
                         storage.read(&index.name, range).await?,
                     );
-                    Ok(vec![
-                        page.map_err(|how| storage.damage_error(&index.name, how)),
-                    ])
+                    Ok(vec![page.map_err(|reason| {
+                        storage.damage_error(&index.name, reason)
+                    })])
                 },
             );
         }
@@ -247,8 +252,8 @@ impl Loader {
         self.blocks.find(key).unwrap_or_else(|| {
             if self.spill_containing(key).is_none() {
                 self.thrashing.lock().record_miss(key, offset);
-                // Ask for the largest spill file, because the number of consumers is unknown: read-ahead's count omits
-                // those that pull rarely.
+                // Ask for the largest spill file, because the number of consumers is unknown: read-ahead counts
+                // consumers, but misses those that pull rarely.
                 if self.is_thrashing() {
                     self.activate_spill(usize::MAX);
                 }
@@ -284,11 +289,10 @@ impl Loader {
             return part;
         }
         let mut claims = vec![claim];
-        claims.extend(
-            numbers
-                .skip(1)
-                .map_while(|number| self.blocks.find_or_claim((opened.id, number)).1),
-        );
+        claims.extend(numbers.skip(1).map_while(|number| {
+            let (_, claim) = self.blocks.find_or_claim((opened.id, number));
+            claim
+        }));
         self.download(opened, first, claims);
         part
     }
@@ -318,7 +322,7 @@ impl Loader {
                 let blocks = index.blocks[numbers].iter().map(|info| {
                     let compressed = bytes.split_to(info.compressed_length as usize);
                     Block::decompress(info, &compressed)
-                        .map_err(|how| storage_for_errors.damage_error(&index.name, &how))
+                        .map_err(|reason| storage_for_errors.damage_error(&index.name, &reason))
                 });
                 blocks.collect()
             };

@@ -133,9 +133,9 @@ impl Reader {
         offset: i64,
     ) -> io::Result<Option<BlockLocation>> {
         let mut offset = offset;
-        let mut low = 0;
+        let mut first_candidate = 0;
         while let Some((segment, opened)) = self
-            .first_ending_after(topic, low, queue_id, offset)
+            .first_ending_after(topic, first_candidate, queue_id, offset)
             .await?
         {
             if let Some(block) = opened.index.blocks_from(queue_id, offset).next() {
@@ -147,7 +147,7 @@ impl Reader {
             }
             // The queue's last offsets in this segment have no intact message, so continue in later segments.
             offset = opened.index.end_of(queue_id);
-            low = segment + 1;
+            first_candidate = segment + 1;
         }
         Ok(None)
     }
@@ -208,7 +208,8 @@ impl Reader {
                 opened.map(|opened| (position, opened))
             })
         });
-        Ok(select_ok(attempts).await?.0)
+        let (first_opened, _unfinished) = select_ok(attempts).await?;
+        Ok(first_opened)
     }
 }
 

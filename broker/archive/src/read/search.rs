@@ -43,6 +43,7 @@ impl KeyQuery<'_> {
 
 #[derive(Default)]
 struct NewestMatches {
+    /// By log offset.
     records: BTreeMap<i64, Bytes>,
     bytes: usize,
     /// Once there are enough records, only those after this log offset matter.
@@ -128,14 +129,12 @@ impl Reader {
                 continue;
             }
             // Try cached blocks first: a message that a consumer sends back for a retry has usually just been read.
-            match self
-                .loader
-                .cached_block(&opened, number)
-                .map(|block| block.record_at(log_offset))
-            {
-                Some(Some(record)) => return Ok(Some(record)),
-                Some(None) => {}
-                None => uncached.push(number),
+            let Some(block) = self.loader.cached_block(&opened, number) else {
+                uncached.push(number);
+                continue;
+            };
+            if let Some(record) = block.record_at(log_offset) {
+                return Ok(Some(record));
             }
         }
         // The log ranges of different queues' blocks overlap. The key table, which also indexes log offsets, tells
@@ -226,7 +225,7 @@ impl Reader {
         Ok((opened, block_numbers))
     }
 
-    /// Keeps the blocks that may contain `hash`.
+    /// Keeps the blocks that may contain `hash`, which includes any block whose keys are omitted from the table.
     async fn filter_by_key_table(
         &self,
         opened: &OpenSegment,

@@ -78,13 +78,14 @@ impl Spill {
             let Some(spill) = spill.upgrade() else {
                 return;
             };
-            let idle = spill
+            // Clear `was_needed` for the next period, and take the ring out if it was not needed in this one.
+            let idle_ring = spill
                 .ring
                 .lock()
                 .take_if(|ring| !std::mem::take(&mut ring.was_needed));
-            if idle.is_some() {
+            if idle_ring.is_some() {
                 // Closing the unlinked file frees its disk space, which can block.
-                tokio::task::spawn_blocking(|| drop(idle));
+                tokio::task::spawn_blocking(|| drop(idle_ring));
                 return;
             }
         }
@@ -111,9 +112,8 @@ impl Spill {
     fn try_put(&self, key: Key, compressed: &[u8]) -> Option<()> {
         let max_slots = (self.space.max_bytes)() as usize / SLOT_LENGTH;
         let slot = self.with_ring(|ring| {
-            let slot = ring
-                .next_slot
-                .checked_rem(ring.target_slots.min(max_slots))?;
+            let slot_count = ring.target_slots.min(max_slots);
+            let slot = ring.next_slot.checked_rem(slot_count)?;
             ring.next_slot = slot + 1;
             if let Some(overwritten) = ring.keys.insert(slot, key) {
                 ring.slots.remove(&overwritten);

@@ -29,9 +29,12 @@ pub struct Description {
 
 impl Description {
     fn of(topic: &str, segment: Segment, index: &Index) -> Self {
-        let offsets = |&(queue_id, end): &(i32, i64)| {
-            let first = index.blocks[index.blocks_from(queue_id, 0)].first();
-            (queue_id, first.map_or(end, |block| block.first_offset)..end)
+        let offset_range = |&(queue_id, end): &(i32, i64)| {
+            let first_block = index.blocks[index.blocks_from(queue_id, 0)].first();
+            (
+                queue_id,
+                first_block.map_or(end, |block| block.first_offset)..end,
+            )
         };
         let (first_ms, last_ms) = index.time_range();
         Self {
@@ -41,7 +44,7 @@ impl Description {
                 last_ms,
                 ..segment
             },
-            queues: index.queue_ends.iter().map(offsets).collect(),
+            queues: index.queue_ends.iter().map(offset_range).collect(),
             messages: index
                 .blocks
                 .iter()
@@ -113,6 +116,7 @@ pub async fn copy_prefix(
 pub(super) struct ChunkReader {
     storage: Storage,
     name: String,
+    /// The length of the whole object.
     length: u64,
     /// The last bytes that were read, and where they begin in the object.
     bytes: Bytes,

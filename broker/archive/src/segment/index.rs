@@ -28,9 +28,11 @@ pub(crate) struct BlockInfo {
     pub(crate) first_ms: i64,
     pub(crate) last_ms: i64,
     pub(crate) count: u32,
+    /// The length before compression.
     pub(crate) length: u32,
     pub(crate) compressed_length: u32,
     pub(crate) checksum: u32,
+    /// Whether the key table lacks this block's keys, so that every search by key must read the block.
     pub(crate) keys_omitted: bool,
     /// The block's byte position in the object. The index does not store it, since the blocks are contiguous.
     pub(crate) position: u64,
@@ -112,10 +114,10 @@ impl Index {
         let start = self
             .blocks
             .partition_point(|block| (block.queue_id, block.end_offset) <= (queue_id, offset));
-        start
-            ..self
-                .blocks
-                .partition_point(|block| block.queue_id <= queue_id)
+        let end = self
+            .blocks
+            .partition_point(|block| block.queue_id <= queue_id);
+        start..end
     }
 
     /// Whether this segment has a record of the queue at or before `offset`.
@@ -236,21 +238,29 @@ pub(super) struct Trailer {
 }
 
 impl Trailer {
-    pub(super) async fn read(storage: &Storage, name: &str, length: u64) -> io::Result<Self> {
-        let start = length.saturating_sub(TRAILER_LENGTH as u64);
-        Self::parse(storage, name, &storage.read(name, start..length).await?)
+    pub(super) async fn read(
+        storage: &Storage,
+        name: &str,
+        object_length: u64,
+    ) -> io::Result<Self> {
+        let start = object_length.saturating_sub(TRAILER_LENGTH as u64);
+        Self::parse(
+            storage,
+            name,
+            &storage.read(name, start..object_length).await?,
+        )
     }
 
     fn parse(storage: &Storage, name: &str, bytes: &[u8]) -> io::Result<Self> {
-        let missing = || storage.damage_error(name, "it does not end as a segment does");
+        let no_trailer = || storage.damage_error(name, "it does not end as a segment does");
         let mut bytes = bytes
             .last_chunk::<TRAILER_LENGTH>()
-            .ok_or_else(missing)?
+            .ok_or_else(no_trailer)?
             .as_slice();
         let checksum = bytes.get_u32();
         let index_length = bytes.get_u32();
         if bytes.get_u32().to_be_bytes() != MAGIC {
-            return Err(missing());
+            return Err(no_trailer());
         }
         let version = bytes.get_u32();
         if version != VERSION {
@@ -261,7 +271,7 @@ impl Trailer {
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         if index_length > MAX_INDEX_LENGTH {
-            return Err(missing());
+            return Err(no_trailer());
         }
         Ok(Self {
             checksum,

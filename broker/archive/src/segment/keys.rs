@@ -21,11 +21,11 @@ pub(crate) fn hash_of_log_offset(log_offset: i64) -> u32 {
 
 /// A record's keys: its unique id and the words of its `KEYS` property, as in the local store's key index.
 pub(crate) fn keys_of<'a>(record: &'a RecordRef<'_>) -> impl Iterator<Item = &'a [u8]> {
-    let mut unique = None;
+    let mut unique_id = None;
     let mut keys: &[u8] = &[];
     for (property, value) in record.properties().iter_bytes() {
         if property == name::UNIQ_KEY.as_bytes() {
-            unique = Some(value);
+            unique_id = Some(value);
         } else if property == name::KEYS.as_bytes() {
             keys = value;
         }
@@ -33,7 +33,7 @@ pub(crate) fn keys_of<'a>(record: &'a RecordRef<'_>) -> impl Iterator<Item = &'a
     let words = keys
         .split(|byte| *byte == b' ')
         .filter(|word| !word.is_empty());
-    unique.into_iter().chain(words)
+    unique_id.into_iter().chain(words)
 }
 
 /// The pages divide the range of hashes evenly, so sorted entries are also in page order.
@@ -99,11 +99,10 @@ impl KeyTable {
         out.reserve(self.0.len() * KEY_ENTRY_LENGTH);
         let page_count = self.0.len().div_ceil(PAGE_ENTRIES).max(1);
         let mut entries = self.0.into_iter().peekable();
-        let encode_page = |number| {
+        let page_of_entry = |entry: u64| page_of((entry >> 32) as u32, page_count);
+        let encode_page = |page_number: usize| {
             let from = out.len();
-            while let Some(entry) =
-                entries.next_if(|entry| page_of((entry >> 32) as u32, page_count) == number)
-            {
+            while let Some(entry) = entries.next_if(|entry| page_of_entry(*entry) == page_number) {
                 out.put_u64(entry);
             }
             PageInfo {

@@ -26,6 +26,7 @@ pub struct SegmentWriter {
     open_block: Option<BlockInfo>,
     block_records: Vec<u8>,
     block_key_hashes: Vec<u32>,
+    /// The output buffer of the compression, reused for each block.
     scratch: Vec<u8>,
     /// Encoded output that `take` has not returned yet.
     out: Vec<u8>,
@@ -119,14 +120,14 @@ impl SegmentWriter {
             blocks: self.blocks,
             pages: self.keys.encode(self.taken_bytes, &mut self.out),
         };
-        let encoded = index.encode();
-        self.out.extend_from_slice(&encoded);
+        let encoded_index = index.encode();
+        self.out.extend_from_slice(&encoded_index);
         let (first_ms, last_ms) = index.time_range();
         let segment = Segment {
             first_ms,
             last_ms,
             length: self.taken_bytes + self.out.len() as u64,
-            index_length: encoded.len() as u32,
+            index_length: encoded_index.len() as u32,
             ..self.segment
         };
         (self.out.into(), segment)

@@ -34,7 +34,7 @@ pub fn create(folder: &Path) -> io::Result<()> {
 fn create_subfolder(folder: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(folder) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        made => made
+        result => result
             .and_then(|()| sync_parent_folder(folder))
             .map_err(explain_missing_folder),
     }
@@ -63,6 +63,7 @@ fn sync_parent_folder(path: &Path) -> io::Result<()> {
 }
 
 struct TemporaryFile {
+    /// The object's final path.
     path: PathBuf,
     temporary: PathBuf,
     file: File,

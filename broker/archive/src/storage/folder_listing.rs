@@ -64,7 +64,8 @@ impl Walk<'_> {
     }
 
     fn may_be_on_page(&self, prefix: &str) -> bool {
-        (prefix > self.after || self.after.starts_with(prefix))
+        let may_follow_previous_page = prefix > self.after || self.after.starts_with(prefix);
+        may_follow_previous_page
             && self
                 .last_name_if_page_full()
                 .is_none_or(|last| prefix < last)

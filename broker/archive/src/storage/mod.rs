@@ -30,7 +30,7 @@ use self::threads::ArchiveRuntime;
 pub use self::upload::Upload;
 
 const MAX_SMALL_OBJECT_BYTES: u64 = 1 << 20;
-/// The folder backend walks its folder once for each page of `Storage::objects`.
+/// The number of objects in a page of `Storage::objects`. The folder backend walks its folder once for each page.
 const PAGE_LENGTH: usize = 4096;
 
 /// The error kind for a bucket that does not exist. It is deliberately not `NotFound`, from which callers would
@@ -216,7 +216,8 @@ impl Storage {
     /// instead of silently starting a second archive if the root was moved or unmounted.
     pub async fn create(&self) -> io::Result<()> {
         let created = self.backend.create_folder(&self.prefix).await;
-        created.map_err(|error| self.operation_error("write", "", &error))
+        let root_name = "";
+        created.map_err(|error| self.operation_error("write", root_name, &error))
     }
 
     /// The timeout that a caller should apply to a call: `usual`, plus `AWS_TIMEOUT` if the user has set it.
@@ -352,7 +353,8 @@ impl Storage {
             let Some(token) = state else {
                 return io::Result::Ok(None);
             };
-            let page = self.list_page("", token, PAGE_LENGTH).await?;
+            let root_folder = "";
+            let page = self.list_page(root_folder, token, PAGE_LENGTH).await?;
             let objects = stream::iter(page.objects.into_iter().map(Ok));
             Ok(Some((objects, page.next.map(Some))))
         });

@@ -97,7 +97,8 @@ impl Bucket {
     fn should_retry(&self, error: &Error) -> bool {
         let is_outage =
             s3_error::is_connection_error(error) && self.has_answered.load(Ordering::Relaxed);
-        self.purpose != Purpose::Archive && (is_outage || s3_error::is_busy(error))
+        let is_tool = self.purpose != Purpose::Archive;
+        is_tool && (is_outage || s3_error::is_busy(error))
     }
 }
 
@@ -188,8 +189,8 @@ impl Backend for Bucket {
     }
 }
 
-/// If conditional PUTs are disabled, `Fail` falls back to a non-atomic existence check, and `ReplaceVersion` overwrites
-/// unconditionally.
+/// If conditional PUTs are disabled, `IfExists::Fail` falls back to a non-atomic existence check, and
+/// `IfExists::ReplaceVersion` overwrites unconditionally.
 async fn put(client: AmazonS3, path: Path, bytes: Bytes, if_exists: IfExists) -> Result<(), Error> {
     let mode = match if_exists.clone() {
         IfExists::Replace => PutMode::Overwrite,
@@ -233,13 +234,13 @@ struct Multipart {
 impl MultipartUpload for Multipart {
     fn add(&mut self, part: Vec<Bytes>) -> IoFuture<'_, ()> {
         let id = self.id.clone();
-        let number = self.parts.len();
+        let part_index = self.parts.len();
         Box::pin(async move {
             let sent = self
                 .bucket
                 .request(self.name.clone(), move |client, path| async move {
                     client
-                        .put_part(&path, &id, number, part.into_iter().collect())
+                        .put_part(&path, &id, part_index, part.into_iter().collect())
                         .await
                 });
             self.parts.push(sent.await?);

@@ -20,7 +20,7 @@ pub(super) fn configured_timeout() -> Result<Option<Duration>, String> {
     }
 }
 
-/// An error names the setting that is wrong.
+/// Builds the client for `bucket`. An error names the setting that is wrong.
 pub(super) fn client(bucket: &str) -> Result<AmazonS3, String> {
     // The HTTP client needs a process-wide TLS crypto provider. An error means that one is installed already.
     #[allow(

@@ -110,8 +110,8 @@ pub(super) fn explain(error: &Error, bucket: &str, purpose: Purpose) -> io::Erro
 fn redacted(text: &str) -> String {
     // A session token from the instance metadata service is in no environment variable, so the loop below cannot
     // replace it. Instead, cut the text off at the name of the token's HTTP header.
-    let header = text.to_ascii_lowercase().find("x-amz-security-token");
-    let mut text = text[..header.unwrap_or(text.len())].to_owned();
+    let header_start = text.to_ascii_lowercase().find("x-amz-security-token");
+    let mut text = text[..header_start.unwrap_or(text.len())].to_owned();
     for secret in CREDENTIAL_VARIABLES.into_iter().flat_map(std::env::var) {
         if secret.len() >= MIN_REDACTED_LENGTH {
             text = text.replace(&secret, "******");

@@ -208,12 +208,12 @@ impl Backend for Simulated {
     fn start_multipart(&self, name: String) -> IoFuture<'_, Box<dyn MultipartUpload>> {
         Box::pin(async move {
             self.apply_condition(&name).await?;
-            let parts = SimulatedUpload {
+            let upload = SimulatedUpload {
                 storage: self.clone(),
                 name,
                 pieces: Vec::new(),
             };
-            Ok(Box::new(parts) as Box<dyn MultipartUpload>)
+            Ok(Box::new(upload) as Box<dyn MultipartUpload>)
         })
     }
 
@@ -228,11 +228,11 @@ impl Backend for Simulated {
         Box::pin(async move {
             self.apply_condition(&request.folder).await?;
             let state = self.state.lock();
-            let within = state
+            let in_folder = state
                 .objects
                 .iter()
                 .filter(|(name, _)| name.starts_with(&request.folder));
-            let objects = within.map(|(name, bytes)| Object {
+            let objects = in_folder.map(|(name, bytes)| Object {
                 name: name.clone(),
                 length: bytes.len() as u64,
             });

@@ -9,6 +9,7 @@ use minimq_archive::{Segment, Storage, TopicManifest};
 
 use crate::base::Refusal;
 
+/// What the archive has of each topic, by topic name.
 pub(crate) struct Inventory(pub(super) BTreeMap<String, StoredTopic>);
 
 #[derive(Default)]
@@ -50,8 +51,9 @@ impl Inventory {
         let topic_log_end = |stored: &StoredTopic| {
             let manifest_end = stored.manifest.as_ref().map_or(0, |manifest| {
                 // A manifest can refer to offsets beyond the existing objects.
-                let last = manifest.boundary_segments.last().map_or(0, |last| last.to);
-                last.max(manifest.low_watermark.below)
+                let last_segment_end = manifest.boundary_segments.last().map_or(0, |last| last.to);
+                last_segment_end
+                    .max(manifest.low_watermark.below)
                     .max(manifest.gone_below)
                     .max(manifest.skipped_to)
             });

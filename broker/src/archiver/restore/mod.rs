@@ -90,7 +90,8 @@ impl Archiver {
         created.map_err(|error| StoreError::io(&file, "create", error))?;
         // Take over the archive. `mqadmin restore` leaves a file in the store that makes the archive read-only.
         // `record_restore` replaces that file with a journal record, which `write_owner` then overrides.
-        self.record_restore(i64::MAX)?;
+        let restored_end = i64::MAX; // Only a slave uses this.
+        self.record_restore(restored_end)?;
         self.read_marker().await?;
         self.write_owner(self.put_marker().await?, Ownership::Marked)
             .await?;
@@ -183,7 +184,7 @@ impl Archiver {
     /// Whether the topic was deleted or purged in this store while the archive was unreachable. The archive then still
     /// has the objects, and restoring them would bring removed messages back.
     fn was_removed_locally(&self, topic: &str, stored: &StoredTopic) -> bool {
-        let last = match &stored.manifest {
+        let newest_segment = match &stored.manifest {
             Some(manifest) => manifest.boundary_segments.last(),
             None => stored.objects.last(),
         };
@@ -192,7 +193,7 @@ impl Archiver {
         // A removal retires all listed segments, so the newest must be retired. The outage may also have left uploads
         // that were never listed, and so never retired. Such an upload counts as removed if it predates the topic's
         // deletion.
-        last.is_some_and(is_retired)
+        newest_segment.is_some_and(is_retired)
             && stored.objects.iter().all(|object| {
                 is_retired(object)
                     || internal::is_topic_deleted(&self.store, topic, PhysicalOffset(object.from))
@@ -278,8 +279,8 @@ impl Archiver {
             .or_else(|| self.log.tables().low_watermarks.get(topic))
             .unwrap_or_default();
         purged.raise(manifest.purged.clone());
-        // 0 would mean that the extent of purges is unknown, so no expired message could be recovered. `LOWEST` hides
-        // no message.
+        // A `below` of 0 would mean that the extent of purges is unknown, so no expired message could be recovered.
+        // `LOWEST` hides no message.
         purged.below = purged.below.max(LowWatermark::LOWEST);
         // List the first and the last segment even if their objects are missing, because no gap between neighbours
         // would reveal their loss.
@@ -289,8 +290,8 @@ impl Archiver {
                 && !overlaps(&entry.segments, segment)
                 && !entry.retired.contains_key(&segment.upload_id)
         });
-        let queues = ArchiveEdit::Queues(entry.queues.into_iter().collect());
-        let edits = [
+        let queues_edit = ArchiveEdit::Queues(entry.queues.into_iter().collect());
+        let other_edits = [
             ArchiveEdit::Added(missing_boundaries),
             ArchiveEdit::Purged(purged),
             ArchiveEdit::Lost {
@@ -316,13 +317,13 @@ impl Archiver {
             topic,
             unlist_edits(outdated)
                 .into_iter()
-                .chain([queues])
+                .chain([queues_edit])
                 .chain(
                     segments
                         .chunks(max_queues)
                         .map(|chunk| ArchiveEdit::Added(chunk.to_vec())),
                 )
-                .chain(edits)
+                .chain(other_edits)
                 .chain(lost_offsets.map(ArchiveEdit::Skipped)),
         )?;
         if manifest.low_watermark.below > 0 {
@@ -337,8 +338,8 @@ impl Archiver {
     }
 
     /// Makes the local queues continue after the archived offsets, if the archive is ahead of the store. A queue cannot
-    /// skip offsets, so if it ends at 100 and the archive at 150, it drops its entries and restarts at 150. The archive
-    /// has the dropped messages too.
+    /// skip offsets, so if it ends at 100 and the archive at 150, the queue drops its entries and restarts at 150. The
+    /// archive has the dropped messages too.
     fn advance_queues_past_archive(&self, plan: &RestorePlan) -> Result<(), Refusal> {
         let topic = &plan.topic;
         let mut writer = self.log.writer()?;
@@ -377,19 +378,24 @@ impl Archiver {
             status.segments,
             status.hours
         ));
-        let absent = (plan.missing_messages > 0).then(|| {
+        let missing_warning = (plan.missing_messages > 0).then(|| {
             format!(
                 "no object has {} more messages: run `mqadmin archive verify`",
                 plan.missing_messages
             )
         });
-        let expired = (status.expired_segments > 0).then(|| {
+        let expired_warning = (status.expired_segments > 0).then(|| {
             format!(
                 "{} more segments had expired: see `mqadmin archive recover`",
                 status.expired_segments
             )
         });
-        for warning in plan.warnings.iter().chain(&absent).chain(&expired) {
+        for warning in plan
+            .warnings
+            .iter()
+            .chain(&missing_warning)
+            .chain(&expired_warning)
+        {
             report(format!("  warning: {warning}"));
         }
     }

@@ -65,13 +65,13 @@ impl RestorePlan {
     fn add_manifest_offsets(&mut self) {
         let low_watermark = &self.manifest.low_watermark;
         for (id, recorded) in &self.manifest.queues {
-            let found = self
+            let in_segments = self
                 .queues
                 .get(id)
                 .cloned()
                 .unwrap_or(recorded.end..recorded.end);
-            self.missing_messages += self.count_missing(*id, recorded.start..found.start);
-            self.missing_messages += self.count_missing(*id, found.end..recorded.end);
+            self.missing_messages += self.count_missing(*id, recorded.start..in_segments.start);
+            self.missing_messages += self.count_missing(*id, in_segments.end..recorded.end);
         }
         widen_ranges(&mut self.queues, self.manifest.queues.clone());
         widen_ranges(
@@ -154,7 +154,8 @@ impl Archiver {
                 .abandoned
                 .get(&object.upload_id)
                 .is_some_and(|fork_offset| current_owner_end > Some(*fork_offset));
-            object.to > manifest.gone_below
+            let is_purged_or_being_deleted = object.to <= manifest.gone_below;
+            !is_purged_or_being_deleted
                 && !is_replaced
                 && !entry.retired.contains_key(&object.upload_id)
                 && (listed_ids.contains(&object.upload_id) || !overlaps(&listed_segments, object))
@@ -163,8 +164,8 @@ impl Archiver {
         objects
     }
 
-    /// Goes through the candidates from newest to oldest. Takes each that ends before the previously chosen segment
-    /// begins, both in the log and in all queues.
+    /// Goes through the candidates from newest to oldest. Chooses a candidate if it ends before the previously chosen
+    /// segment begins, both in the log and in all queues.
     async fn choose_segments(
         &self,
         plan: &mut RestorePlan,
@@ -186,11 +187,13 @@ impl Archiver {
                     {
                         continue;
                     }
+                    // Count the offsets between this segment and the newer ones.
                     for (id, offsets) in &description.queues {
                         plan.missing_messages +=
                             plan.count_missing(*id, offsets.end..newer_start(id).unwrap_or(0));
                     }
                 }
+                // The segment may have messages that are recorded as lost.
                 for range in regained_by(&plan.manifest.losses, &description) {
                     plan.manifest.lost -= range.count();
                     plan.manifest.losses.remove(&range);

@@ -111,8 +111,8 @@ impl Filters {
             .max(requested)
     }
 
-    /// Returns verdicts for a prefix of `messages`. The prefix ends once `max_kept` messages are kept, or earlier after
-    /// an error or a timeout. It is empty only if the deadline passes before the first verdict.
+    /// Returns verdicts (`true` to keep) for a prefix of `messages`. The prefix ends once `max_kept` messages are kept,
+    /// or earlier after an error or a timeout. It is empty only if the deadline passes before the first verdict.
     pub(crate) async fn apply(
         self: &Arc<Self>,
         group: &str,
@@ -175,17 +175,17 @@ impl Filters {
                 error: None,
             });
         };
-        let missing = self
+        let why_missing = self
             .missing
             .explain(|missing| missing.group == group && missing.topic == topic);
         let Some(attached) = self.deployed.attached(group, topic) else {
-            let passed = if missing.is_some() { 0 } else { count };
+            let kept_count = if why_missing.is_some() { 0 } else { count };
             return Some(CallOutcome {
-                verdicts: vec![true; passed],
-                error: missing.map(|why| Refusal::error(why).into()),
+                verdicts: vec![true; kept_count],
+                error: why_missing.map(|why| Refusal::error(why).into()),
             });
         };
-        let id = attached.attachment.id;
+        let attachment_id = attached.attachment.id;
         let start_call = || {
             let (filters, messages) = (self.clone(), messages.clone());
             let call = async move {
@@ -200,12 +200,17 @@ impl Filters {
             call.boxed()
         };
         self.late_calls
-            .join_or_start(id, &messages[first..first + count], deadline, start_call)
+            .join_or_start(
+                attachment_id,
+                &messages[first..first + count],
+                deadline,
+                start_call,
+            )
             .await
     }
 
     /// Calls a filter server once, and appends its verdicts to `verdicts`. Appends none if the attachment was not ready
-    /// at first, or has changed during the call, and the caller then tries again.
+    /// at first, or has changed during the call. The caller then tries again.
     async fn evaluate(
         &self,
         attached: &ActiveAttachment,
@@ -217,9 +222,9 @@ impl Filters {
         let refusal = |why: &str| refusal_of(&attached.attachment, why);
         let now_ms = || self.clock.now_ms();
         if let Some(why) = self.why_not_ready(attached) {
-            let is_ready =
+            let wait_result =
                 tokio::time::timeout(READY_TIMEOUT, self.until_ready(group, topic)).await;
-            return is_ready.map_err(|_| NoVerdict::NoServer(refusal(why)));
+            return wait_result.map_err(|_| NoVerdict::NoServer(refusal(why)));
         }
         let answer = self
             .runner
@@ -234,9 +239,8 @@ impl Filters {
             EvaluationError::Refused(why) => NoVerdict::Refused(refusal(&why)),
         })?;
         // The answer must cover at least one message, by a verdict or a failure, and no more than were sent.
-        if !(1..=messages.len())
-            .contains(&(answer.verdicts.len() + usize::from(answer.failure.is_some())))
-        {
+        let covered_count = answer.verdicts.len() + usize::from(answer.failure.is_some());
+        if !(1..=messages.len()).contains(&covered_count) {
             return Err(refusal("the filter server's answer does not fit the messages").into());
         }
         answer.truncate_after_kept(max_kept);

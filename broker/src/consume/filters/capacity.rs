@@ -18,8 +18,8 @@ fn total_bytes(versions: &[&FilterVersion]) -> i64 {
 }
 
 /// Returns the unused versions to delete so that `new` fits, or an error if deleting them all would not make enough
-/// room. Each step evicts the oldest evictable version of the filter with the most evictable bytes or, if only the
-/// count is over its limit, with the most evictable versions.
+/// room. Each step picks the filter with the most evictable bytes, and evicts its oldest evictable version. If only the
+/// count is over its limit, a step picks the filter with the most evictable versions.
 pub(super) fn versions_to_evict(
     new: &FilterVersion,
     stored: &[FilterVersion],

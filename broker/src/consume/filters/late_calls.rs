@@ -1,6 +1,6 @@
 //! Keeps *late calls*: calls to a filter server that outlast the consumer's request. Such a call keeps running, and the
-//! next request for the same messages gets its verdicts. If it were cancelled, a group whose requests time out sooner
-//! than one call would never get a message.
+//! next request for the same messages gets its verdicts. If the call were cancelled, a group whose requests time out
+//! before a call can finish would never get a message.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ const ERROR_LIFETIME: Duration = Duration::from_secs(1);
 pub(super) struct CallOutcome {
     /// Whether to deliver each message, for a prefix of the batch.
     pub(super) verdicts: Vec<bool>,
-    /// Why the next message has no verdict.
+    /// Why the first message after that prefix has no verdict.
     pub(super) error: Option<NoVerdict>,
 }
 

@@ -273,11 +273,10 @@ impl Filters {
         attachment: &FilterAttachment,
         module: &Bytes,
     ) -> Result<(), Refusal> {
+        let is_loaded_anywhere = self.runner.load_everywhere(Some(attachment), module)?;
         // A broker without the topic needs no filter server yet. It stores the attachment in case it later gets the
         // topic, or a retry of one of its messages.
-        if !self.runner.load_everywhere(Some(attachment), module)?
-            && self.topics.get(&attachment.topic).is_some()
-        {
+        if !is_loaded_anywhere && self.topics.get(&attachment.topic).is_some() {
             return Err(Refusal::error(format!(
                 "the group would get nothing: {NO_SERVER}"
             )));
@@ -305,6 +304,7 @@ impl Filters {
         let group = attachment.group.clone();
         let topic = attachment.topic.clone();
         writer.write([Change::FilterAttached(attachment.into())])?;
+        // This settles any disagreement with other sets about the attachment, so the group may get messages again.
         self.missing.forget(&group, &topic);
         tracing::info!(filter, group, topic, "filter attached");
         Ok(durability.for_change_ending_at(writer.end()))

@@ -1,5 +1,5 @@
-//! Tracks the attachments that other broker sets have and this one lacks, because this set was down when they were
-//! attached, or was added later.
+//! Tracks the attachments that other broker sets have and this one lacks, because this set was down at the time of
+//! the attach, or joined the cluster later.
 //!
 //! To avoid delivering unfiltered messages, this broker gives the group nothing from that topic until an operator
 //! repeats the attach or detach. It cannot just copy the attachment, because the other set may instead have missed a
@@ -124,12 +124,8 @@ impl Filters {
         let shared_count = visible_count - attachments.len();
         // Any local attachment that is not among the other set's visible ones could be one of its hidden ones. If there
         // are fewer such attachments than `hidden_count`, a hidden one must be missing here.
-        let lacks_hidden = self
-            .deployed
-            .all_attached()
-            .len()
-            .saturating_sub(shared_count)
-            < hidden_count;
+        let local_count = self.deployed.all_attached().len();
+        let lacks_hidden = local_count.saturating_sub(shared_count) < hidden_count;
         if lacks_hidden {
             self.missing
                 .sets_with_hidden_attachments

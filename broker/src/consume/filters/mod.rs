@@ -48,6 +48,7 @@ pub(crate) struct Filters {
 
 /// A filter's result for a prefix of a batch of messages. The filter may stop before the end of the batch.
 pub(crate) struct Evaluation {
+    /// For each message of the prefix, whether it is kept.
     pub(crate) verdicts: Vec<bool>,
     /// The error, if the filter failed on the message after the prefix.
     pub(crate) failure: Option<String>,

@@ -53,6 +53,7 @@ impl Positions {
         let mut writer = self.log.writer()?;
         let write = |writer: &mut _| self.write_offset(writer, (group, topic, queue_id), offset);
         if is_by_operator {
+            // Besides writing the offset, `jump` records which messages the group skips.
             self.jump(
                 &mut writer,
                 (group, topic),
@@ -129,8 +130,10 @@ impl Positions {
         queue_id: i32,
         offset: i64,
     ) -> Result<(), Refusal> {
-        if !self.offsets.update(group, topic, queue_id, offset) {
+        let is_updated = self.offsets.update(group, topic, queue_id, offset);
+        if !is_updated {
             self.check_commit(group, topic, queue_id)?;
+            // Messages that were deleted before the group started do not count as its loss.
             self.ignore_already_deleted(GroupQueue::new(group, topic, queue_id), offset);
             self.offsets.commit(group, topic, queue_id, offset);
         }
@@ -269,8 +272,8 @@ impl Positions {
         count: usize,
         (group, topic, queue_id): (&str, &str, i32),
     ) -> Result<(), Refusal> {
-        let queues = self.topics.queue_count(topic);
-        let is_known = self.groups.contains(group) && (0..queues).contains(&queue_id);
+        let queue_count = self.topics.queue_count(topic);
+        let is_known = self.groups.contains(group) && (0..queue_count).contains(&queue_id);
         if !is_known {
             name::check_group(group).map_err(|error| Refusal::error(error.to_string()))?;
             name::validate_topic(topic).map_err(|error| Refusal::error(error.to_string()))?;

@@ -26,7 +26,8 @@ pub(super) struct QueueRead {
     pub(super) has_unrecorded_arrival: bool,
 }
 
-/// A client's lookups in a queue. These requests name no group, so they are kept apart from `QueueRead`.
+/// A client's requests for a queue's start, its end, or the offset at a time. These requests name no group, so they are
+/// kept apart from `QueueRead`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Lookups {
     /// The queue's history at the time of the answers.
@@ -37,7 +38,7 @@ pub(super) struct Lookups {
     pub(super) time_ms: Option<i64>,
 }
 
-/// The keys are hashes of the names, so that a pull allocates nothing.
+/// The maps are keyed by a hash of the queue's name, so that a pull allocates nothing.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionReads {
     pub(super) connection_id: u64,

@@ -1,5 +1,5 @@
-//! Tracks the topics that each group has dropped, so that its lag in them raises no alarm. A group that now broadcasts
-//! has dropped its topics too.
+//! Tracks the topics that each group has dropped, so that its lag in them raises no alarm. A group that has switched to
+//! broadcast mode counts as having dropped its topics, because its members keep their own offsets.
 //!
 //! Subscriptions are known only while members are connected, so dropped topics are also recorded in the journal. A
 //! record holds the sum of the group's offsets in the topic, as a fingerprint. If the group consumes the topic again,
@@ -17,8 +17,8 @@ use super::Positions;
 impl Positions {
     /// Whether the group has dropped the topic, according to its connected members, or else to the journal.
     pub(crate) fn has_unsubscribed(&self, group: &str, topic: &str) -> bool {
-        if let Some(subscribes) = self.clients.commits_in(group, topic) {
-            return !subscribes;
+        if let Some(commits_offsets) = self.clients.commits_in(group, topic) {
+            return !commits_offsets;
         }
         let recorded = self.log.tables().dropped_topics.offset_sum(group, topic);
         recorded.is_some() && recorded == self.offset_sum(group, topic)
@@ -42,15 +42,14 @@ impl Positions {
         let subscribed: HashSet<&str> = topics.map(|topic| &*topic.name).collect();
         // A group without a subscription to any ordinary topic proves nothing: its members may be pull consumers that
         // declare no subscription, or a tool that reads the group's dead letters.
-        let can_drop = !subscribed.iter().all(|topic| is_retry_or_dlq_topic(topic));
+        let are_subscriptions_known = !subscribed.iter().all(|topic| is_retry_or_dlq_topic(topic));
         let broadcasts = self.clients.broadcasts(group);
         let change_for_topic = |topic: String| {
+            let commits_offsets = subscribed.contains(&*topic) && !broadcasts;
             // A retry topic is never dropped: POP consumers get their retries without subscribing to it.
-            let offset_sum = if subscribed.contains(&*topic) && !broadcasts
-                || topic.starts_with(name::RETRY_PREFIX)
-            {
+            let offset_sum = if commits_offsets || topic.starts_with(name::RETRY_PREFIX) {
                 None
-            } else if can_drop {
+            } else if are_subscriptions_known {
                 self.offset_sum(group, &topic)
             } else {
                 // It is unknown whether the topic is dropped, so its record stays.

@@ -45,7 +45,7 @@ impl History {
     }
 }
 
-/// A tool's pull neither carries a commit nor is a long poll.
+/// The offset of a pull, and whether the pull carries a commit or is a long poll. Both flags are false for a tool.
 #[derive(Clone, Copy)]
 pub(crate) struct PullOffset {
     pub(crate) offset: i64,
@@ -81,6 +81,7 @@ pub(crate) enum Redirect {
 pub(super) struct Jump {
     from: i64,
     to: i64,
+    /// Whether the consumer has been served from `to`, or has pulled at or beyond it.
     has_arrived: bool,
 }
 
@@ -97,7 +98,8 @@ impl Jump {
     /// Whether the consumer computed `commit` before the jump. Such commits keep arriving, because clients repeat their
     /// last commit until they have consumed further. `pulled_to` is how far the group has pulled.
     fn outdates(self, commit: i64, pulled_to: i64) -> bool {
-        if self.to > self.from {
+        let is_forward = self.to > self.from;
+        if is_forward {
             commit < self.to
         } else {
             commit > pulled_to.max(self.to) && commit <= self.from
@@ -241,12 +243,12 @@ impl Positions {
         history: History,
         pull: PullOffset,
     ) -> Option<Distrust> {
-        let known = reads.read(queue).history;
+        let last_known = reads.read(queue).history;
         // Before its first pull, a client may look up the queue's start, its end or a time. Its offset then belongs to
         // the history at the time of that lookup.
         let looked_up = || Some(reads.lookups(queue.topic, queue.queue_id)?.history);
         if pull.offset <= 0
-            || !history.has_forked_since(known.or_else(looked_up).unwrap_or_default())
+            || !history.has_forked_since(last_known.or_else(looked_up).unwrap_or_default())
         {
             return None;
         }
@@ -272,7 +274,7 @@ impl Positions {
         };
         let mut forks = self.log_forks_after(history.deletion);
         let mut distrust =
-            if let Some(known) = known {
+            if let Some(known) = last_known {
                 // This connection has read the queue before a fork.
                 match history.is_recreated_since(known) {
                     true => at_deletion?,
@@ -284,9 +286,11 @@ impl Positions {
             {
                 // Find the first fork that the group's committed offset has not passed. The group may have read nothing
                 // since that fork.
-                let mut all = at_deletion.into_iter().chain(forks.map(at_fork)).peekable();
-                all.peek()?;
-                all.find(|distrust| stored.unwrap_or(0) <= distrust.above)
+                let mut at_each_fork = at_deletion.into_iter().chain(forks.map(at_fork)).peekable();
+                // Without any fork, the offset is believed.
+                at_each_fork.peek()?;
+                at_each_fork
+                    .find(|distrust| stored.unwrap_or(0) <= distrust.above)
                     .or_else(|| {
                         // The group has committed beyond all forks. Distrust only offsets beyond what this broker has
                         // delivered to the group, since no member can have read that far in this history.
@@ -297,8 +301,8 @@ impl Positions {
                         })
                     })?
             } else {
-                // The reader keeps its own offsets. Distrust it only after a recent fork, and only if it may wait,
-                // which tools do not.
+                // The reader keeps its own offsets. Distrust it only after a recent fork, and only in a long poll,
+                // which tools do not send.
                 let now_ms = self.clock.now_ms();
                 at_fork(forks.find(|fork| {
                     pull.may_wait && now_ms - fork.at_ms < DISTRUST_OF_OWN_OFFSETS_MS

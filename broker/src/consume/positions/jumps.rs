@@ -51,12 +51,13 @@ impl Positions {
             Vec::from_iter(Some(position..target))
         });
         let skipped = unfinished.into_iter().filter(|range| !range.is_empty());
-        let skipped_to = self.log.tables().skips.end((group, topic), queue_id);
-        let back = (skipped_to > target).then(|| jump(skipped_to, target));
+        let end_of_earlier_skips = self.log.tables().skips.end((group, topic), queue_id);
+        let backward_jump =
+            (end_of_earlier_skips > target).then(|| jump(end_of_earlier_skips, target));
         Vec::from_iter(
             skipped
                 .map(|range| jump(range.start, range.end))
-                .chain(back),
+                .chain(backward_jump),
         )
     }
 }

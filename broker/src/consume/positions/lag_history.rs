@@ -39,8 +39,8 @@ pub(crate) struct LagSeries {
     /// The group's last known subscription filter. It is kept after the members leave, so that a stopped group's lag
     /// does not include tags that it never subscribed to.
     pub(crate) filter: Option<Arc<PullFilter>>,
-    /// When this master last saw the group connected, consuming or jumping. It starts as the time of the first sample,
-    /// because the group may have been active until a restart or a failover.
+    /// When this master last saw the group connected, consuming, or with a jump of its offsets. It starts as the time
+    /// of the first sample, because the group may have been active until a restart or a failover.
     pub(crate) active_ms: Option<i64>,
 }
 
@@ -97,8 +97,8 @@ impl LagHistory {
         change(self.series.lock().entry(key).or_default())
     }
 
-    /// Drops the samples of a group that has jumped, because a jump forward would count as consumption, and a jump back
-    /// would hide some.
+    /// Drops the samples of a group whose offsets have jumped, because a jump forward would count as consumption, and a
+    /// jump back would hide some.
     pub(super) fn restart(&self, group: &str, topic: &str, now_ms: i64) {
         self.update(group, topic, |series| {
             series.samples.clear();
@@ -120,7 +120,8 @@ impl LagHistory {
 mod tests {
     use super::*;
 
-    /// The rates in and out after 10 s, in which 100 messages have joined a lag of 1,000.
+    /// The rates of arrival and consumption between two samples 10 s apart, during which 100 messages arrive. The first
+    /// sample has a lag of 1,000, and the second has `lag` and `expired`.
     fn rates(
         history: &LagHistory,
         between: impl FnOnce(),
@@ -143,6 +144,7 @@ mod tests {
 
     #[test]
     fn only_finished_messages_go_out() {
+        // 500 messages leave the lag: in the first case they are consumed, and in the second they expire.
         assert_eq!(
             rates(&LagHistory::default(), || (), 600, 0),
             Some((10.0, 50.0))

@@ -93,7 +93,8 @@ impl Losses {
 }
 
 impl Positions {
-    /// Also counts for groups that are not reading, and drops the counts of deleted groups and topics.
+    /// Runs `count_deleted` for all groups, including those that are not reading. Also forgets the counts of deleted
+    /// groups and topics.
     pub(crate) fn count_all_deleted(&self) {
         // Find the deleted groups and topics first, so that no other table is read under the lock.
         let mut deleted_keys = Vec::from_iter(self.losses.table.lock().keys().cloned());
@@ -209,13 +210,13 @@ impl Positions {
         } = queue;
         self.unacknowledged_below(queue, queue_start)
             .unwrap_or_else(|| {
-                let stored = self
+                let committed = self
                     .offsets
                     .get(group, topic, queue_id)
                     .filter(|offset| *offset >= 0);
                 // Start at the next pull, not at the committed offset: a running member already holds the messages in
                 // between.
-                Vec::from_iter(stored.map(|offset| {
+                Vec::from_iter(committed.map(|offset| {
                     self.next_pull_offset(group, topic, queue_id, offset)..queue_start
                 }))
             })

@@ -11,12 +11,12 @@
 //! 1. G starts here at the end of a queue. `record_late_start` writes this late start to the journal, with the sets
 //!    that have answered so far. A is not among them.
 //! 2. A returns, and names G as a reader. If A already had messages when G started here, `rewind_reader` moves G back
-//!    to the first message. For any other reader, the task calls `adopt_reader`.
+//!    to the first message. For any other reader, the discovery task calls `adopt_reader`.
 //! 3. `confirm_starts` records in the topic's other late starts that A has answered. Those groups were not readers at
 //!    A, so they are not rewound if they read from A later.
 //!
 //! The discovery task also *announces* the start of a new group to the other sets. They start the group at the same
-//! point in time, so it misses no message if it reaches their queues only later.
+//! point in time, so the group misses no message if it reaches their queues only later.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -107,9 +107,15 @@ impl Positions {
         }
     }
 
-    /// Called when a group without an offset starts a queue at `begin`.
-    pub(super) fn record_late_start(&self, group: &str, topic: &str, queue_id: i32, begin: i64) {
-        if begin <= self.first_offset(topic, queue_id) {
+    /// Called when a group without an offset starts a queue at `start_offset`.
+    pub(super) fn record_late_start(
+        &self,
+        group: &str,
+        topic: &str,
+        queue_id: i32,
+        start_offset: i64,
+    ) {
+        if start_offset <= self.first_offset(topic, queue_id) {
             return;
         }
         let unwritten = &self.new_sets.unwritten_starts;
@@ -142,7 +148,8 @@ impl Positions {
         written.or_else(|| self.new_sets.unwritten_starts.get(group, topic))
     }
 
-    /// Call this once the answer of `set` has been processed.
+    /// Records in the topic's late starts that `set` has named its readers. Call this after they have been adopted or
+    /// rewound.
     pub(crate) fn confirm_starts(&self, topic: &str, set: &str) -> Result<(), Refusal> {
         let unwritten = &self.new_sets.unwritten_starts;
         // `changed_starts` is first called without the journal's lock, to avoid taking it if there is nothing to write.
@@ -184,11 +191,11 @@ impl Positions {
         let mut writer = self.log.writer()?;
         self.seek(&mut writer, (group, topic), &self.first_offsets(topic))?;
         // A record without a time removes the late start.
-        let undone = self.late_start(group, topic).map(|start| LateStart {
+        let removal = self.late_start(group, topic).map(|start| LateStart {
             at_ms: None,
             ..start
         });
-        writer.write(undone.map(Change::LateStart))?;
+        writer.write(removal.map(Change::LateStart))?;
         self.new_sets.unwritten_starts.remove(group, Some(topic));
         tracing::warn!(
             group,

@@ -20,6 +20,7 @@ pub(crate) struct Backlog {
     pub(crate) messages: i64,
     /// The number of messages that were deleted unread.
     pub(crate) expired: i64,
+    /// The queue's maximum offset.
     pub(crate) end: i64,
 }
 
@@ -164,13 +165,14 @@ impl Positions {
         Ok(begin)
     }
 
-    /// `None` if the group starts at a timestamp.
+    /// The queue's minimum or maximum offset, whichever the group starts at. `None` if it starts at a timestamp.
     fn start_at_either_end(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let reader = self.store.reader();
         let min = self.first_offset(topic, queue_id);
-        // Whatever the consumer's setting, start at the beginning if the queue is a retry queue, is young, or was added
-        // after the group began to read the topic. Unlike `default_offset`, this does not require the whole topic to be
-        // young. That check would take quadratic time, because callers loop over all queues.
+        // Whatever the consumer's setting, start at the beginning of a retry queue, of a queue that was added after the
+        // group began to read the topic, and of a queue that is fully in memory. Unlike `default_offset`, this does not
+        // check that the topic's other queues are in memory too. That would take quadratic time, because callers loop
+        // over all queues.
         if topic.starts_with(name::RETRY_PREFIX)
             || self.must_read_all(group, topic)
             || self.is_fully_in_memory(topic, queue_id)
@@ -184,7 +186,7 @@ impl Positions {
         }
     }
 
-    /// Whether the queue is young.
+    /// Whether the queue is young: all its messages, from offset 0 on, are still in memory.
     pub(super) fn is_fully_in_memory(&self, topic: &str, queue_id: i32) -> bool {
         let reader = self.store.reader();
         let tiers = TieredQueue::of(&self.store, topic, queue_id);
@@ -195,14 +197,19 @@ impl Positions {
             return false;
         }
         // The store sets `suggest_pulling_from_slave` if the message is too far behind the log's end to be in memory.
-        let first = GetRequest {
+        let first_message = GetRequest {
             topic,
             queue_id,
             offset: QueueOffset(0),
             max_count: 1,
             max_bytes: 1,
         };
-        let read = reader.get(&first, &mut NoFilter, Blocking::Allowed, &mut Vec::new());
+        let read = reader.get(
+            &first_message,
+            &mut NoFilter,
+            Blocking::Allowed,
+            &mut Vec::new(),
+        );
         !read.is_ok_and(|result| result.suggest_pulling_from_slave)
     }
 }

@@ -25,6 +25,7 @@ impl Positions {
             queue_ids: targets.keys().copied().collect(),
             is_pending: true,
         }))?;
+        // `jump` records which messages the group skips, and calls the closure to store the targets.
         self.jump(writer, (group, topic), targets, |writer| {
             targets.iter().try_for_each(|(&queue_id, &target)| {
                 self.write_offset(writer, (group, topic, queue_id), target)

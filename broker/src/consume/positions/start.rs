@@ -18,6 +18,7 @@ use super::{GroupQueue, Positions};
 
 #[derive(Clone, Copy)]
 pub(crate) enum Lookup {
+    /// The client has asked for the queue's minimum offset.
     Start,
     /// The client has asked for the queue's end, and got this offset.
     End(i64),
@@ -51,8 +52,8 @@ impl Positions {
     pub(crate) fn default_offset(&self, queue: GroupQueue<'_>) -> Option<i64> {
         let (topic, queue_id) = (queue.topic, queue.queue_id);
         let exists = self.queue_ids(topic).contains(&queue_id);
-        let starts_at_beginning = exists && self.must_read_all(queue.group, topic)
-            || self.is_fully_in_memory(topic, queue_id) && self.is_young(topic);
+        let starts_at_beginning = (exists && self.must_read_all(queue.group, topic))
+            || (self.is_fully_in_memory(topic, queue_id) && self.is_young(topic));
         starts_at_beginning.then(|| self.first_offset(topic, queue_id))
     }
 
@@ -81,14 +82,14 @@ impl Positions {
             && !name::is_system_group(queue.group)
             && !name::BUILT_IN_GROUPS.contains(&queue.group);
         // After a failure, the next pull tries again.
-        if !is_new || may_block(|| self.start_like(reads, queue, offset)).is_ok() {
+        if !is_new || may_block(|| self.start_by_inferred_rule(reads, queue, offset)).is_ok() {
             reads.read_mut(queue).awaits_start = false;
         }
     }
 
     /// Infers the rule that has led the consumer to `offset` in one queue, and starts the group by that rule in all
     /// queues.
-    fn start_like(
+    fn start_by_inferred_rule(
         &self,
         reads: &ConnectionReads,
         queue: GroupQueue<'_>,
@@ -109,8 +110,8 @@ impl Positions {
         }
         if let Some(time_ms) = lookups.time_ms {
             let starts = self.offsets_at(topic, time_ms)?;
-            // A search by RocketMQ's clients finds the message nearest to their time, which may be the last one before
-            // it. So allow a difference of 1.
+            // A search by RocketMQ's clients finds the message nearest to `time_ms`, which may be the last message
+            // before that time. So allow a difference of 1.
             let is_near = |start: &i64| start.abs_diff(offset) <= 1;
             if starts.get(&queue.queue_id).is_some_and(is_near) {
                 self.store_start(group, topic, &starts)?;
@@ -171,8 +172,8 @@ impl Positions {
             return Ok(());
         };
         // If the last queue's offset still fits after all the others, they all fit.
-        let count = self.offsets.len() + starts.len() - 1;
-        self.check_new_offset_at_count(count, (group, topic, last_queue_id))?;
+        let count_before_last = self.offsets.len() + starts.len() - 1;
+        self.check_new_offset_at_count(count_before_last, (group, topic, last_queue_id))?;
         let max_queues = writer.max_queues_per_change();
         self.jump(writer, (group, topic), starts, |writer| {
             writer.write(offset_changes(&group.into(), topic, starts, max_queues))

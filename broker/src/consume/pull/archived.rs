@@ -47,6 +47,7 @@ impl PullPlan {
                     .load(&self.topic, self.queue_id, self.offset, deadline);
             loaded.await.map_err(archive_read_error)?;
             match self.read(pulls, Blocking::Refused) {
+                // The messages may have been evicted from the cache already, so load them again.
                 Err(ReadError::WouldBlock) if self.needs_archive(pulls) => {}
                 read => return read,
             }

@@ -47,9 +47,10 @@ impl Pulls {
             may_wait: pull_flag::has(header.sys_flag, pull_flag::SUSPEND),
         };
         let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);
-        // Judge the commit first. `judge_pull` may mark the connection as knowing the queue's current history, and an
-        // outdated commit would then be believed.
-        let commit = (pull.commits && !config.is_slave()).then(|| {
+        // An offset may be outdated, for example after a fork of the log, so `judge_commit` and `judge_pull` decide
+        // whether to believe it. Judge the commit first: `judge_pull` may mark the connection as up to date in this
+        // queue, and an outdated commit would then be believed.
+        let offset_to_commit = (pull.commits && !config.is_slave()).then(|| {
             let queue = GroupQueue::new(group, topic, queue_id);
             positions.judge_commit(reads, queue, header.commit_offset, CommitKind::Unconfirmed)
         });
@@ -59,7 +60,7 @@ impl Pulls {
             Some(Redirect::Serve(offset)) => plan.offset = offset,
             redirect => plan.redirect = redirect,
         }
-        if let Some(offset) = commit.flatten() {
+        if let Some(offset) = offset_to_commit.flatten() {
             // Ignore a refusal: a full offset table must not keep the group from reading.
             let _ = positions.commit_offset(group, topic, queue_id, offset);
         }
@@ -95,7 +96,7 @@ fn validate_and_plan(
     } else {
         filter_before_heartbeat(pulls, config, header)
     };
-    // `revalidate` uses the version to look up a filter from a heartbeat again.
+    // Keep the version only if the filter comes from a heartbeat. `revalidate` then looks that filter up again.
     let sub_version = (!has_subscription && interim_filter.is_none()).then_some(header.sub_version);
     let filter = if let Some(filter) = interim_filter {
         Arc::new(filter)

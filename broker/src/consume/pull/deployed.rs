@@ -83,7 +83,7 @@ impl PullPlan {
                 break;
             }
             self.record_progress(pulls, &read);
-            // From here on, errors only end the loop, so that the consumer still learns the offset reached so far.
+            // After the first batch, errors only end the loop, so that the consumer still learns the offset reached.
             self.offset = read.result.next_begin_offset.get();
             let more = self.read(pulls, Blocking::Refused).ok();
             let Some(more) = more.filter(|more| !more.records.is_empty()) else {
@@ -156,8 +156,8 @@ impl PullPlan {
             .filters
             .apply(self.consumer_group(), &messages, self.max_count, deadline)
             .await?;
-        if let Some(next) = messages.get(verdicts.len()) {
-            result.next_begin_offset = QueueOffset(next.queue_offset());
+        if let Some(first_without_verdict) = messages.get(verdicts.len()) {
+            result.next_begin_offset = QueueOffset(first_without_verdict.queue_offset());
         }
         let kept = Arc::unwrap_or_clone(messages)
             .into_iter()

@@ -18,8 +18,8 @@ use super::plan::PullPlan;
 /// If a queue has grown only by messages that a poll filters out, the poll is answered after this time, so that its
 /// offset advances.
 const ADVANCE_OFFSET_AFTER: Duration = Duration::from_secs(5);
-/// With more polls than this, closing a connection does not scan the table. Its polls are dropped at the next timeout
-/// check instead.
+/// With more polls than this, closing a connection does not scan the table. The connection's polls are dropped at the
+/// next timeout check instead.
 const MAX_SCANNED_ON_CLOSE: usize = 1024;
 
 pub(crate) struct LongPoll {
@@ -84,7 +84,7 @@ impl HeldPulls {
             for (queue_id, polls) in queues {
                 let longest = polls
                     .iter()
-                    .map(|pull| now.duration_since(pull.waiting_since))
+                    .map(|poll| now.duration_since(poll.waiting_since))
                     .max()
                     .unwrap_or_default();
                 all.push((topic.to_string(), *queue_id, polls.len(), longest));
@@ -121,7 +121,7 @@ impl HeldPulls {
         has_selectors
     }
 
-    /// Each distinct selector is evaluated only once.
+    /// Moves the polls whose SQL selector matches the message to `ready`. Each distinct selector is evaluated once.
     pub(crate) fn take_sql_matches(&self, arrival: &SqlArrival, ready: &mut Vec<LongPoll>) {
         let properties = minimq_protocol::properties::Properties::from_bytes(&arrival.properties);
         let mut results: BTreeMap<*const Selector, bool> = BTreeMap::new();

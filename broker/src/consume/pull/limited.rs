@@ -125,10 +125,10 @@ impl PullPlan {
         let Ok(_admission) = pulls.pending_requests.admit_filter(&self.filter, &config) else {
             return false;
         };
-        let earliest = Instant::now() + MIN_QUOTA_WAIT;
+        let min_deadline = Instant::now() + MIN_QUOTA_WAIT;
         let deadline = self
             .waits_until
-            .map_or(earliest, |until| until.max(earliest));
+            .map_or(min_deadline, |until| until.max(min_deadline));
         while Instant::now() < deadline {
             let pause = sleep_until(exceeded.retry_at().min(deadline));
             let is_stopping = pulls.stopping.run_until_cancelled(pause).await.is_none();

@@ -56,12 +56,13 @@ pub(crate) struct Pulls {
     /// The long polls that wait for messages.
     pub(crate) held: Arc<HeldPulls>,
     pub(crate) quotas: Arc<Quotas>,
+    /// The number of pulls that wait for a read from the archive.
     pub(crate) waiting_for_archive: AtomicUsize,
     pub(crate) waiting_for_quota: AtomicUsize,
     pub(crate) pending_requests: Arc<PendingRequests>,
     pub(crate) old_reads: Arc<OldReads>,
     pub(crate) stopping: CancellationToken,
     pub(crate) tasks: TaskTracker,
-    /// On a slave: the length of the journal when a pull last applied it to the tables.
+    /// On a slave: the number of journal records at the time when a pull last brought the tables up to date.
     pub(crate) journal_applied: AtomicI64,
 }

@@ -35,7 +35,7 @@ const MAX_CREDIT_BYTES: i64 = 4 << 20;
 /// that time.
 const ARCHIVED_BYTE_NS: u64 = 5;
 
-/// Pulls acquire the lock in arrival order.
+/// The lock that a throttled pull holds during its delay and its read. Pulls acquire it in arrival order.
 pub(crate) type OldReads = Mutex<Budget>;
 
 /// The state of the throttle.
@@ -98,9 +98,10 @@ impl PullPlan {
             // The read uses only the page cache, but still runs on a blocking thread: it makes the kernel allocate
             // memory for read-ahead, which can take milliseconds.
             let plan = self.clone();
-            let shared = pulls.clone();
-            let reading =
-                tokio::task::spawn_blocking(move || plan.read(&shared, Blocking::Refused));
+            let pulls_for_thread = pulls.clone();
+            let reading = tokio::task::spawn_blocking(move || {
+                plan.read(&pulls_for_thread, Blocking::Refused)
+            });
             let Ok(read) = reading.await else { return };
             read
         };
@@ -125,7 +126,7 @@ mod tests {
     #[test]
     fn a_rest_grows_with_the_read_and_shrinks_with_the_number_of_threads() {
         let now = Instant::now();
-        for (took, threads, next) in [
+        for (took, threads, delay) in [
             (MS, 2, 3 * MS),
             (2 * MS, 2, 6 * MS),
             (2 * MS, 6, 2 * MS),
@@ -134,10 +135,10 @@ mod tests {
             let mut budget = Budget::default();
             assert_eq!(budget.begin_read(0), None);
             budget.end_read(1000, (now, took), threads);
-            assert_eq!(budget.begin_read(0), Some(now + next));
-            // A pause earns no more than a timer loses.
+            assert_eq!(budget.begin_read(0), Some(now + delay));
+            // After a long pause, the delay counts from `TIMER_SLACK` before the start of the read.
             budget.end_read(1000, (now + 1000 * MS, took), threads);
-            assert_eq!(budget.begin_read(0), Some(now + 999 * MS + next));
+            assert_eq!(budget.begin_read(0), Some(now + 999 * MS + delay));
         }
     }
 
@@ -157,6 +158,6 @@ mod tests {
         };
         assert_eq!(free_reads(0), 0);
         assert_eq!(free_reads(5 * 1024), 10);
-        assert_eq!(free_reads(1 << 40), 4096);
+        assert_eq!(free_reads(1 << 40), 4096, "capped at MAX_CREDIT_BYTES");
     }
 }

@@ -18,9 +18,9 @@ pub(crate) struct PullPlan {
     pub(crate) group: Arc<str>,
     /// If a filter server pulls under its own group: the group of the consumer that it serves.
     pub(crate) on_behalf_of_group: Option<Arc<str>>,
-    /// The history of the topic when the pull arrived.
+    /// The topic's last deletion and the log's last fork, as they were when the pull arrived.
     pub(crate) history: History,
-    /// Set if the consumer gets another offset instead of messages.
+    /// Set if the answer sends the consumer to another offset, instead of returning messages.
     pub(crate) redirect: Option<Redirect>,
     pub(crate) rights: Rights,
     /// If a filter server pulls: the account of the consumer that it serves.

@@ -1,7 +1,7 @@
 //! Reads the messages for a pull and sends the response. The steps are:
 //!
 //! 1. `read` tries without blocking.
-//! 2. If it would block, `respond_or_read_from_disk` repeats it on another thread, or from the archive.
+//! 2. If it would block, `respond_or_read_from_disk` repeats the read on another thread, or from the archive.
 //! 3. `respond` waits for the quota or a filter server, if necessary.
 //! 4. `respond_if_allowed` checks the access rights again, and sends the response.
 
@@ -12,6 +12,7 @@ use bytes::Bytes;
 use minimq_protocol::body::{MessageQueue, OffsetMovedEvent};
 use minimq_protocol::code::response;
 use minimq_protocol::header::PullMessageResponse;
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::message::split_records;
 use minimq_protocol::name;
 use minimq_protocol::properties::{PropertiesBuf, name as property};
@@ -132,13 +133,15 @@ impl PullPlan {
         // If the topic was recreated, the offset may belong to the old topic, so a consumer goes to the queue's start.
         // Admin tools are exempt: they ask beyond the end just to find the end.
         let is_consumer = *self.group != *name::TOOLS_CONSUMER_GROUP;
-        if is_consumer && self.history.is_recreated_since(History::default()) {
+        let was_recreated = self.history.is_recreated_since(History::default());
+        if is_consumer && was_recreated {
             return result.min_offset;
         }
         let next_offset_in_log = pulls
             .store
             .log_store()
             .next_queue_offset(&self.topic, self.queue_id);
+        // Replication lag cannot put the committed offset beyond the end, so such an offset rules lag out.
         let may_be_lagging_slave = pulls.config.get().is_slave()
             && !pulls
                 .positions
@@ -156,7 +159,7 @@ impl PullPlan {
             .get(&self.group, &self.topic, self.queue_id)
             .map(QueueOffset)
         {
-            Some(stored) if stored <= result.max_offset => stored.max(result.min_offset),
+            Some(committed) if committed <= result.max_offset => committed.max(result.min_offset),
             Some(_) => result.min_offset,
             None => is_consumer
                 .then(|| pulls.positions.end_at_last_fork(&self.topic, self.queue_id))
@@ -217,7 +220,7 @@ impl PullPlan {
             config.broker.slave_read_enable,
             result.suggest_pulling_from_slave,
         ) {
-            (false, _) => 0,
+            (false, _) => MASTER_ID,
             (true, true) => catch_up_broker_id,
             (true, false) => default_broker_id,
         };
@@ -276,7 +279,8 @@ impl PullPlan {
             let host = pulls.identity.store_host;
             let body = event.to_wire();
             let topic = name::OFFSET_MOVED_TOPIC;
-            let message = internal_message(topic, 0, (now_ms, host), &body, &properties);
+            let queue_id = 0;
+            let message = internal_message(topic, queue_id, (now_ms, host), &body, &properties);
             let stored = append_one(&pulls.store, Author::Producer, message);
             if let Err(error) = stored {
                 tracing::warn!(%error, "the event of a moved offset was not stored");
@@ -312,8 +316,11 @@ impl PullPlan {
                 });
             }
             Err(error) => {
-                let what = self.describe(responder.request());
-                responder.refuse(response::SYSTEM_ERROR, &format!("{what} failed: {error}"));
+                let description = self.describe(responder.request());
+                responder.refuse(
+                    response::SYSTEM_ERROR,
+                    &format!("{description} failed: {error}"),
+                );
             }
         }
     }
@@ -332,8 +339,8 @@ impl PullPlan {
         let messages =
             messages.map_err(|error| Refusal::error(format!("a message is damaged: {error}")))?;
         let count = self.rights.consumable_prefix_len(&messages)?;
-        if let Some(next) = messages.get(count) {
-            read.result.next_begin_offset = QueueOffset(next.queue_offset());
+        if let Some(first_denied) = messages.get(count) {
+            read.result.next_begin_offset = QueueOffset(first_denied.queue_offset());
             read.records = messages
                 .into_iter()
                 .take(count)
@@ -355,7 +362,8 @@ impl PullPlan {
         }
     }
 
-    /// A right may have been revoked while the pull waited for messages, the disk or a filter server.
+    /// Checks the rights again, because one may have been revoked while the pull waited for messages, the disk or a
+    /// filter server.
     pub(super) fn respond_if_allowed(
         &self,
         pulls: &Arc<Pulls>,

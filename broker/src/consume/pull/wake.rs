@@ -89,8 +89,8 @@ impl Pulls {
     /// Runs until the broker stops.
     pub(crate) async fn answer_due_pulls(self: Arc<Self>) {
         while sleep_unless_stopping(&self.stopping, TIMEOUT_CHECK_INTERVAL).await {
-            let end = |topic: &str, queue_id| self.queue_end_for_wakeup(topic, queue_id);
-            let due = self.held.take_due(Instant::now(), end);
+            let queue_end = |topic: &str, queue_id| self.queue_end_for_wakeup(topic, queue_id);
+            let due = self.held.take_due(Instant::now(), queue_end);
             for poll in due {
                 self.resume_poll(poll);
             }
@@ -103,7 +103,7 @@ impl Pulls {
         }
     }
 
-    /// The refusal comes from the checks that `resume_poll` runs.
+    /// Resuming such a poll refuses it, because the rights are checked again before a pull is answered.
     pub(crate) fn refuse_unauthorized_polls(self: &Arc<Self>) {
         let lacks_right = |poll: &LongPoll| !poll.plan.rights.allows(poll.plan.needed_rights());
         for poll in self.held.take_where(lacks_right) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use minimq_protocol::code::response;
 use minimq_protocol::header::PullMessageResponse;
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 use minimq_remoting::Responder;
 use minimq_store::GetStatus;
@@ -51,7 +52,7 @@ impl PullPlan {
     pub(super) fn redirect_to_master(&self, pulls: &Pulls, responder: Responder) {
         let reader = pulls.store.reader();
         let header = PullMessageResponse {
-            suggest_which_broker_id: 0,
+            suggest_which_broker_id: MASTER_ID,
             next_begin_offset: self.offset,
             min_offset: reader.min_offset(&self.topic, self.queue_id).get(),
             max_offset: reader.max_offset(&self.topic, self.queue_id).get(),

@@ -23,7 +23,8 @@ impl ArchiveLoads {
     pub(super) fn record_attempt(&mut self, read: (QueueRef, i64)) -> bool {
         let now = Instant::now();
         let (first_attempt, last_attempt) = self.attempts.entry(read).or_insert((now, now));
-        if now - *last_attempt >= ARCHIVE_READ_TIMEOUT {
+        let is_new_wait = now - *last_attempt >= ARCHIVE_READ_TIMEOUT;
+        if is_new_wait {
             *first_attempt = now;
         }
         *last_attempt = now;
@@ -34,7 +35,7 @@ impl ArchiveLoads {
         may_wait
     }
 
-    /// Also forgets the reads that were not attempted for a whole timeout.
+    /// Takes `next_to_await`, and forgets the reads that were not attempted for a whole timeout.
     pub(super) fn take_next_to_await(&mut self) -> Option<(QueueRef, i64)> {
         self.attempts
             .retain(|_, (_, last_attempt)| last_attempt.elapsed() < ARCHIVE_READ_TIMEOUT);

@@ -9,6 +9,9 @@ use minimq_remoting::Connection;
 use super::exchange::ReceiveRequest;
 use super::sdk_clients::SdkClient;
 
+/// The holder id of a pending message that no consumer holds.
+pub(super) const NO_HOLDER: u32 = 0;
+
 pub(crate) enum Consumer {
     /// A directly connected client, which counts as gone when its connection closes.
     Connected(Connection),
@@ -24,7 +27,7 @@ impl Consumer {
         }
     }
 
-    /// Odd for a connection, and even for a proxy's client. Never 0, which means no holder.
+    /// Odd for a connection, and even for a proxy's client. Never [`NO_HOLDER`].
     pub(super) fn holder_id(&self) -> u32 {
         let (id, parity_offset) = match self {
             Self::Connected(connection) => (connection.id(), 1),

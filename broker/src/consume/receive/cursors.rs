@@ -113,9 +113,9 @@ impl GroupWorker {
         let default_start =
             may_block(|| positions.exact_start_offset(&self.group, topic, queue_id))
                 .map_err(|error| read_refusal(topic, queue_id, &error))?;
-        let start = default_start.min(requested);
-        positions.record_receiving_start(GroupQueue::new(&self.group, topic, queue_id), start)?;
-        Ok(start)
+        let offset = default_start.min(requested);
+        positions.record_receiving_start(GroupQueue::new(&self.group, topic, queue_id), offset)?;
+        Ok(offset)
     }
 
     pub(super) fn readable_offsets(&self, id: QueueRef) -> Range<i64> {
@@ -152,7 +152,7 @@ impl GroupWorker {
         Some(first)
     }
 
-    /// Moves the cursor back to the first message, and forgets the queue's pending messages, which no longer exist.
+    /// A reset moves the cursor back to the first message, and forgets the pending messages, which no longer exist.
     pub(super) fn reset_cursor_if_beyond_end(&self, id: QueueRef) -> Result<(), Refusal> {
         let cursor = self.with_queue(id, InFlightQueue::cursor);
         let Some(first) = cursor.and_then(|cursor| self.corrected_offset(id, cursor)) else {
@@ -170,6 +170,7 @@ impl GroupWorker {
     /// block later messages of an ordered group.
     pub(super) fn drop_expired_pending(&self, ids: &[QueueRef]) -> Result<(), Refusal> {
         let low_watermarks = &self.service.log.tables().low_watermarks;
+        // Log offset 0 means that a topic has no low watermark.
         if low_watermarks.log_offset(&self.topic) == 0
             && low_watermarks.log_offset(&self.retry_topic) == 0
         {

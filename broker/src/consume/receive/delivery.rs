@@ -10,7 +10,7 @@ use minimq_protocol::properties::PropertiesBuf;
 use crate::base::Refusal;
 use crate::state::{InFlightQueue, PendingRun, Step};
 
-use super::connection::Consumer;
+use super::connection::{Consumer, NO_HOLDER};
 use super::due::Due;
 use super::exchange::{ReceiveRequest, ReceivedBatch};
 use super::queue_ref::{PlannedSteps, QueueRef};
@@ -29,7 +29,7 @@ pub(super) struct SelectedMessage {
     pub(super) order_key: u32,
 }
 
-/// Queue state that a search has seen, and that must be unchanged when its result is written.
+/// Queue state that the search for messages has seen, and that must be unchanged when its result is written.
 pub(super) enum Precondition {
     Cursor {
         queue: QueueRef,
@@ -83,7 +83,7 @@ impl GroupWorker {
         let holder = if request.auto_renew {
             Consumer::of(request).holder_id()
         } else {
-            0
+            NO_HOLDER
         };
         for SelectedMessage {
             queue,
@@ -150,17 +150,18 @@ impl GroupWorker {
         };
         let stats = &self.service.stats;
         let bytes = batch.records.iter().map(Bytes::len).sum();
-        // `false` leaves out the latency statistics of each queue.
+        let latency_by_queue = false;
         stats.got(
             &self
                 .stats_cache
-                .items(stats, &self.group, &self.topic, queue_id, false),
+                .items(stats, &self.group, &self.topic, queue_id, latency_by_queue),
             batch.records.len(),
             bytes,
         );
     }
 }
 
+/// The record as the consumer gets it: with this queue id and number of failures, and without a stale receipt handle.
 fn as_delivered((topic, queue_id): (&str, i32), message: MessageView, failures: u32) -> Bytes {
     let reconsume_times = failures as i32;
     let stored = message.properties();

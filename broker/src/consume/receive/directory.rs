@@ -95,10 +95,12 @@ mod tests {
     fn a_retry_concerns_one_worker_however_many_there_are() {
         let mut directory = Directory::<()>::default();
         let entry = Arc::new(());
+        // 3 groups, each with the same 100 topics.
         let names = || (0..300).map(|at| (format!("G{}", at % 3), format!("T{}", at / 3)));
         for (group, topic) in names() {
             directory.insert(&group.into(), &topic.into(), &entry);
         }
+        // This removes nothing, because the directory holds another entry under these names.
         directory.remove("G1", "T7", &Arc::new(()));
         for (topic, original_topic, expected) in [
             ("%RETRY%G1", Some("T7"), 1),

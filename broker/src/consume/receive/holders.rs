@@ -2,7 +2,7 @@
 
 use minimq_common::acl::internal::Rights;
 
-use super::connection::{Consumer, Holder};
+use super::connection::{Consumer, Holder, NO_HOLDER};
 use crate::state::Step;
 
 use super::queue_ref::PlannedSteps;
@@ -67,7 +67,7 @@ impl GroupWorker {
                             Departure::Left => run.attempts.saturating_sub(1),
                             Departure::Died => run.attempts,
                         },
-                        holder: 0,
+                        holder: NO_HOLDER,
                     };
                     steps.push(id, step);
                 }

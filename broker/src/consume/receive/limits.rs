@@ -27,7 +27,8 @@ impl ReceiveService {
     }
 
     pub(crate) fn remaining_capacity(&self, group: &str, config: &BrokerConfig) -> i64 {
-        self.nearest_limit(group, config).1
+        let (_, remaining) = self.nearest_limit(group, config);
+        remaining
     }
 
     pub(super) fn limit_refusal(&self, group: &str, config: &BrokerConfig) -> Refusal {

@@ -1,5 +1,5 @@
-//! Requeues the messages of answers that have not reached their consumer. Their renewals stop, and the lost delivery
-//! does not count as an attempt.
+//! Requeues the messages of answers that have not reached their consumer. The broker stops renewing the messages'
+//! invisible time, and the lost delivery does not count as an attempt.
 //!
 //! An answer counts as lost if:
 //!
@@ -7,6 +7,7 @@
 //! - a proxy disconnects or hangs before it reports that it has forwarded the answer; or
 //! - the broker withholds an answer with ordered messages, because it could not record their delivery durably.
 
+use super::connection::NO_HOLDER;
 use super::recent_answers::{Answer, FORWARD_TIMEOUT_MS, MessagePosition, ProxiedAnswer};
 use crate::state::{PendingRun, Step};
 
@@ -66,9 +67,10 @@ impl GroupWorker {
                 let state = self.with_queue(QueueRef::from_wire(queue_id), |queue| {
                     queue.pending_at(offset)
                 })??;
-                // A renewal changes the due time of a message that has a holder. A redelivery changes its delivery
-                // time.
-                let is_still_invisible = state.holder != 0 || Some(state.due_ms) == answer.due_ms;
+                // Requeuing changes a message's due time, but so do renewals if it has a holder. A redelivery changes
+                // `delivered_ms`, which until then equals the answer's `pop_ms`.
+                let is_still_invisible =
+                    state.holder != NO_HOLDER || Some(state.due_ms) == answer.due_ms;
                 (state.delivered_ms == answer.pop_ms && is_still_invisible)
                     .then_some(((queue_id, offset), state))
             })
@@ -81,7 +83,7 @@ impl GroupWorker {
                     offsets: offset..offset + 1,
                     due_ms,
                     attempts: state.attempts.saturating_sub(1),
-                    holder: 0,
+                    holder: NO_HOLDER,
                 };
                 steps.push(QueueRef::from_wire(queue_id), step);
             }

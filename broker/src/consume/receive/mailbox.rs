@@ -1,7 +1,7 @@
 //! The job queues of the workers.
 //!
-//! The jobs `Confirmed`, `Withheld` and `Forwarded` tell a worker how far an answer has got, so that it can requeue the
-//! messages of a lost answer (`lost_answers.rs`).
+//! The jobs `Confirmed`, `Withheld` and `Forwarded` tell a worker how far the answer to a receive request has got on
+//! its way to the consumer, so that the worker can requeue the messages of a lost answer (`lost_answers.rs`).
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -43,6 +43,7 @@ pub(crate) enum Job {
 
 pub(crate) type Reply = Box<dyn FnOnce(Result<&ReceivedBatch, Refusal>) + Send + Sync>;
 
+/// A receive request that has not been answered yet.
 pub(crate) struct Waiter {
     pub(super) request: ReceiveRequest,
     pub(super) arrived_at: Instant,

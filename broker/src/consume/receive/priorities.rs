@@ -1,5 +1,6 @@
-//! Orders the queues of a topic of type PRIORITY for a search. Each queue is one priority level. A redelivered message
-//! stays in its queue, and so keeps its priority. The queues of the group's retry topic mix priorities.
+//! Decides in which order a receive searches the queues of a topic of type PRIORITY. Each queue is one priority level.
+//! A redelivered message stays in its queue, and so keeps its priority. The queues of the group's retry topic mix
+//! priorities.
 
 use std::cmp::Reverse;
 
@@ -13,7 +14,7 @@ use super::queue_ref::QueueRef;
 use super::worker_state::GroupWorker;
 
 /// A retry queue is ranked by the most urgent of its next messages. The ranking looks at up to this many new messages,
-/// and as many due ones.
+/// and as many that are due for redelivery.
 const LOOK_AHEAD: usize = 32;
 
 impl GroupWorker {
@@ -47,7 +48,7 @@ impl GroupWorker {
     fn next_priorities(&self, id: QueueRef) -> Vec<i32> {
         let now_ms = self.service.clock.now_ms();
         // Each read is `(offset, count)`.
-        let ranges = self.with_queue(id, |queue| {
+        let reads = self.with_queue(id, |queue| {
             let due = due_retries(queue, self.topic_hash, now_ms);
             let offsets = due.flat_map(|(start, run)| start..start + i64::from(run.len));
             let due_reads = offsets.take(LOOK_AHEAD).map(|offset| (offset, 1));
@@ -56,7 +57,7 @@ impl GroupWorker {
                 .collect::<Vec<_>>()
         });
         // Ignore read errors here: the search that follows reports them.
-        ranges
+        reads
             .into_iter()
             .flatten()
             .filter_map(|(offset, max_count)| {

@@ -53,8 +53,9 @@ impl PlannedSteps {
         self.topic.0.is_empty() && self.retry.0.is_empty()
     }
 
-    /// The steps may span several journal records, and a crash or a snapshot of the state can fall between two records.
-    /// If the cursor had then moved past a message that was not pending yet, that message would never be redelivered.
+    /// Puts each queue's `AddPending` steps first, by offset. The steps may span several journal records, and a crash
+    /// or a snapshot of the state can fall between two records. If the cursor had then moved past a message that was
+    /// not pending yet, that message would never be redelivered.
     pub(super) fn sort_add_pending_first(&mut self) {
         for steps in [&mut self.topic, &mut self.retry] {
             steps.0.sort_by_key(|(id, step)| match step {

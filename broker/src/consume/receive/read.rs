@@ -2,7 +2,7 @@
 //!
 //! A read never blocks on the archive, because a proxy treats a broker that answers a poll late as failed. The store
 //! only starts the download, and returns `WouldBlock`. The worker goes on serving other queues, acknowledgements and
-//! timeouts, and waits only briefly for the download between two searches.
+//! timeouts, and between two searches it waits briefly for the download.
 
 use std::fmt;
 use std::time::Duration;
@@ -65,7 +65,8 @@ impl GroupWorker {
             Err(ReadError::WouldBlock)
                 if TieredQueue::of(&self.service.store, topic, queue_id).needs_archive(offset) =>
             {
-                if self.archive_loads.lock().record_attempt((id, offset)) {
+                let is_within_timeout = self.archive_loads.lock().record_attempt((id, offset));
+                if is_within_timeout {
                     return Ok(None);
                 }
                 Err(archive_read_error(archive_timeout_error()).into())

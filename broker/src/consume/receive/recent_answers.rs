@@ -43,9 +43,9 @@ pub(super) struct ProxiedAnswer {
 
 #[derive(Default)]
 pub(super) struct RecentAnswers {
-    /// The newest first.
+    /// The newest first. A client repeats its *attempt id* when it retries a request whose answer it did not get.
     pub(super) by_attempt_id: VecDeque<(String, Answer)>,
-    /// By delivery time and first message.
+    /// The answers that proxies have yet to forward to their clients, by delivery time and first message.
     pub(super) at_proxies: BTreeMap<(i64, MessagePosition), ProxiedAnswer>,
     /// The messages whose answer is held back until the journal record of their delivery is durable. No consumer has
     /// them yet, so they must not be redelivered.

@@ -20,8 +20,8 @@ use super::queue_ref::QueueRef;
 use super::service::ReceiveService;
 use super::worker_state::GroupWorker;
 
-/// The original topic of a message in a retry topic. `None`: the message names none, and any request of the group may
-/// get it.
+/// The original topic of a message in a retry topic. `None` if the message names none, so that any request of the group
+/// may get it.
 pub(super) fn origin_of(message: &MessageView) -> Option<&str> {
     original_topic_of_retry(message.topic(), message.properties())
 }
@@ -32,8 +32,8 @@ pub(crate) fn original_topic_of_retry<'p>(
 ) -> Option<&'p str> {
     let group = name::group_of_retry_topic(topic)?;
     let origin = properties.get(property::RETRY_TOPIC)?;
-    let is_of_group = origin == topic || name::group_of_dlq_topic(origin) == Some(group);
-    (!is_of_group).then_some(origin)
+    let is_groups_retry_or_dlq = origin == topic || name::group_of_dlq_topic(origin) == Some(group);
+    (!is_groups_retry_or_dlq).then_some(origin)
 }
 
 impl ReceiveService {
@@ -97,6 +97,7 @@ impl ReceiveService {
         mode.filter(|_| !topic.starts_with(name::RETRY_PREFIX))
     }
 
+    /// The ids of the retry topic's queues in which the group's offset is not at the end.
     pub(super) fn unfinished_retry_queues(&self, group: &str, retry_topic: &str) -> Vec<i32> {
         let topic = self.topics.get(retry_topic);
         let count = topic.map_or(0, |topic| topic.read_queue_nums.min(MAX_QUEUES));

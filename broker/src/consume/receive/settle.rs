@@ -1,4 +1,4 @@
-//! Settles received messages.
+//! *Settles* received messages: acknowledges, delays or retries them.
 //!
 //! A batch of requests is settled optimistically:
 //!
@@ -12,6 +12,7 @@ use std::collections::HashSet;
 use minimq_protocol::body::FullGroup;
 use minimq_protocol::delay_level::DelayLevels;
 
+use super::connection::NO_HOLDER;
 use super::settlement::{DeliveryHandle, RenewedTimes, SettleJob, SettleResult, Settlement};
 use crate::base::{Refusal, may_block};
 use crate::consume::retries::Attempts;
@@ -29,7 +30,7 @@ impl GroupWorker {
             return;
         }
         let (write_result, outcomes) = loop {
-            let version = self.in_flight_versions();
+            let planned_versions = self.in_flight_versions();
             let mut steps = PlannedSteps::default();
             let mut finished = HashSet::new();
             // If this broker cannot write, as on a slave, refuse all requests without checking them. Its state may be
@@ -49,9 +50,10 @@ impl GroupWorker {
                 )
             };
             let outcomes: Vec<_> = jobs.iter().map(&mut plan).collect();
-            match self.write(steps, || self.in_flight_versions() == version) {
+            match self.write(steps, || self.in_flight_versions() == planned_versions) {
                 Ok(Some(journal_end)) => break (Ok(journal_end), outcomes),
                 Err(refusal) => break (Err(refusal), outcomes),
+                // The state has changed, so plan again.
                 Ok(None) => {}
             }
         };
@@ -138,8 +140,8 @@ impl GroupWorker {
                 why,
             } => {
                 let settings = self.settings();
-                if i64::from(run.attempts) > max_retries.unwrap_or(settings.retry_max_times).into()
-                {
+                let max_retries = max_retries.unwrap_or(settings.retry_max_times);
+                if i64::from(run.attempts) > i64::from(max_retries) {
                     return self.dead_letter(
                         QueueRef::from_wire(handle.queue_id),
                         handle.offset,
@@ -167,7 +169,7 @@ impl GroupWorker {
             offsets,
             due_ms,
             attempts,
-            holder: 0,
+            holder: NO_HOLDER,
         })
     }
 
@@ -210,7 +212,7 @@ impl GroupWorker {
             offsets: offset..offset + 1,
             due_ms,
             attempts: run.attempts,
-            holder: 0,
+            holder: NO_HOLDER,
         }
     }
 }
@@ -236,13 +238,15 @@ pub(crate) fn retry_backoff_ms(settings: &FullGroup, levels: &DelayLevels, attem
             .min(exponential.max.unwrap_or(7_200_000))
             .max(0);
     }
-    let custom = policy
+    let custom_delays = policy
         .customized
         .and_then(|custom| custom.next)
         .unwrap_or_default();
-    let custom = custom.get(earlier_attempts as usize).or(custom.last());
+    let custom_delay = custom_delays
+        .get(earlier_attempts as usize)
+        .or(custom_delays.last());
     let level = attempt.clamp(1, levels.max_level().max(1) as u32) as i32;
-    custom
+    custom_delay
         .copied()
         .or_else(|| levels.delay_ms(level))
         .unwrap_or(0)

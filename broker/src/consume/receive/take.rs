@@ -53,7 +53,8 @@ impl GroupWorker {
             deadline: Instant::now(),
             queues_initialized: false,
         };
-        self.prepare_search(request, 0, round)?;
+        let max_count = 0;
+        self.prepare_search(request, max_count, round)?;
         Ok(ReceivedBatch {
             pop_ms: self.service.clock.now_ms(),
             ..ReceivedBatch::default()
@@ -87,8 +88,8 @@ impl GroupWorker {
             let advance = resume_at.unwrap_or(usize::from(!delivery.selected.is_empty()));
             self.next_queue = (self.next_queue + advance) % queues.len();
         }
-        // The search hit its deadline without any progress. Later searches may do the same, so a queue's error must
-        // then be reported without waiting for a complete search.
+        // A search is stuck if it has hit its deadline without any progress. Later searches may do the same, so a
+        // queue's error must then be reported without waiting for a complete search.
         let is_stuck = resume_at.is_some() && delivery.steps.is_empty();
         let is_at_pending_limit = delivery.newly_pending >= limits.pending_capacity;
         let Some(batch) = self.deliver(delivery, request)? else {
@@ -125,9 +126,13 @@ impl GroupWorker {
         // Fail if the delivery could not be recorded durably.
         service.log.check_changes_allowed()?;
         let peer = request.connection.peer();
-        service
-            .metadata
-            .check_consume_allowed(&config, (&self.group, &self.topic, 0), peer)?;
+        // The check needs a queue id. `prepare_search` checks the id that the request asks for.
+        let queue_id = 0;
+        service.metadata.check_consume_allowed(
+            &config,
+            (&self.group, &self.topic, queue_id),
+            peer,
+        )?;
         Ok(())
     }
 
@@ -151,9 +156,8 @@ impl GroupWorker {
             ));
         }
         let requested_queue = request.queue_id.map(QueueRef::Topic);
-        if !round.queues_initialized
-            || requested_queue.is_none_or(|id| self.with_queue(id, |_| ()).is_none())
-        {
+        let lacks_cursor = |id: QueueRef| self.with_queue(id, |_| ()).is_none();
+        if !round.queues_initialized || requested_queue.is_none_or(lacks_cursor) {
             self.init_new_queues(queue_count, &request.start)?;
         }
         let mut queues = match requested_queue {

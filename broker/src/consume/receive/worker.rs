@@ -1,8 +1,8 @@
 //! The event loop of a worker, which is spawned on demand and ends when idle. It processes requests serially, so that
 //! no message is handed out twice.
 //!
-//! Acknowledgements that arrive while it is busy are written as one journal record. While it only waits for a filter
-//! server, it processes them at once.
+//! Acknowledgements that arrive while the worker is busy are written as one journal record. Those that arrive while it
+//! only waits for a filter server are processed at once.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -73,16 +73,20 @@ impl ReceiveService {
         );
     }
 
-    /// The result arrives before the change is durable.
+    /// Queues a request to settle messages. The result arrives before the change is durable.
     pub(crate) fn settle(
         self: &Arc<Self>,
         (group, topic): (&str, &str),
         handles: Vec<DeliveryHandle>,
         settlement: Settlement,
     ) -> SettleReceiver {
-        let (answer, outcome) = oneshot::channel();
-        self.submit(group, topic, Job::Settle((handles, settlement, answer)));
-        outcome
+        let (result_sender, result_receiver) = oneshot::channel();
+        self.submit(
+            group,
+            topic,
+            Job::Settle((handles, settlement, result_sender)),
+        );
+        result_receiver
     }
 
     fn submit(self: &Arc<Self>, group: &str, topic: &str, job: Job) {
@@ -235,11 +239,16 @@ impl GroupWorker {
                 tokio::task::yield_now().await;
                 continue;
             }
-            let mut due_ms = None;
+            // Sleep until the next poll or wake-up. With waiters, also wake when a message becomes due, a waiter times
+            // out, or a quota allows more.
+            let mut earliest_due_ms = None;
             self.for_each_queue(|_, queue| {
-                due_ms = due_ms.into_iter().chain(queue.next_due_ms(now_ms)).min();
+                earliest_due_ms = earliest_due_ms
+                    .into_iter()
+                    .chain(queue.next_due_ms(now_ms))
+                    .min();
             });
-            let until_due = due_ms.map(|due_ms: i64| {
+            let until_due = earliest_due_ms.map(|due_ms: i64| {
                 Duration::from_millis((due_ms - self.service.clock.now_ms()).max(0) as u64)
             });
             let max_sleep = until_due
@@ -278,8 +287,8 @@ impl GroupWorker {
         self.waiters.push_back(waiter);
     }
 
-    /// A request that exceeds a quota keeps waiting, and all requests of its account are skipped until the quota allows
-    /// more.
+    /// Makes one pass over the waiters, and searches for their messages. A request that exceeds a quota keeps waiting,
+    /// and all requests of its account are skipped until the quota allows more.
     ///
     /// Returns `true` if the round or one of its searches stopped early, so that the next round should not wait for new
     /// messages.
@@ -384,7 +393,8 @@ impl GroupWorker {
             (self.service.clone(), self.group.clone(), self.topic.clone());
         spawn(async move {
             let durable = durability.wait(&service.log, batch.journal_end);
-            let outcome = if waiter.request.sdk_client.is_some() {
+            let is_from_proxy = waiter.request.sdk_client.is_some();
+            let outcome = if is_from_proxy {
                 let why = "The disk or the slaves have not confirmed the delivery within the time of the request: try \
                            again";
                 tokio::time::timeout_at(waiter.poll_deadline + PROXY_DURABILITY_TIMEOUT, durable)
@@ -464,14 +474,14 @@ impl GroupWorker {
                 Err(denied) => waiter.answer(Err(denied.into())),
             }
         }
-        let refused: Vec<u32> = self
+        let unauthorized_holder_ids: Vec<u32> = self
             .holders
             .iter()
             .filter(|(_, holder)| !holder.rights.allows(self.needed_rights()))
             .map(|(id, _)| *id)
             .collect();
-        for holder in refused {
-            self.release(holder, Departure::Left);
+        for holder_id in unauthorized_holder_ids {
+            self.release(holder_id, Departure::Left);
         }
     }
 }

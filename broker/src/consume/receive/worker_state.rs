@@ -105,7 +105,7 @@ impl GroupWorker {
             .with_topic(&self.group, topic, |state| state.version)
     }
 
-    /// These change with every change to a queue of this worker.
+    /// Every change to a queue of this worker changes one of these versions.
     pub(super) fn in_flight_versions(&self) -> [u64; 2] {
         [&self.topic, &self.retry_topic].map(|topic| self.version_of(topic))
     }

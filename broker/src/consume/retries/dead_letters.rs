@@ -28,6 +28,8 @@ use super::send_back::{Attempts, SendBack};
 /// restart at offset 0, and the old ranges would then hide its new letters. The anchor then no longer matches, which
 /// shows that the ranges are *stale*.
 const ANCHOR_KEY: i32 = i32::MAX;
+/// The broker writes all dead letters to this queue.
+const QUEUE_ID: i32 = 0;
 
 /// A view of one group's dead-letter queue. A request reads only the handled ranges near its offsets, so that a bulk
 /// replay or discard takes linear time.
@@ -52,8 +54,11 @@ impl<'b> DeadLetterQueue<'b> {
     fn open(retries: &'b Retries, group: &str) -> Result<Self, Refusal> {
         let topic = name::dlq_topic(group);
         let reader = retries.store.reader();
-        let end = reader.max_offset(&topic, 0).get().min(ANCHOR_KEY.into());
-        let readable = reader.min_offset(&topic, 0).get().max(0)..end;
+        let end = reader
+            .max_offset(&topic, QUEUE_ID)
+            .get()
+            .min(ANCHOR_KEY.into());
+        let readable = reader.min_offset(&topic, QUEUE_ID).get().max(0)..end;
         let stored = retries
             .offsets
             .with_queues(HANDLED_GROUP, &topic, |stored| {
@@ -61,12 +66,13 @@ impl<'b> DeadLetterQueue<'b> {
             });
         let last_range = match stored.flatten() {
             Some((last, anchor)) if !last.is_empty() => {
-                let is_same_letter = match log_offset(&retries.store, &topic, 0, last.end - 1)? {
-                    Some(at) => at == anchor,
-                    // The letter cannot be found, but it may just have been damaged, and left out when the queue was
-                    // archived. So trust the ranges if its offset is still within the queue.
-                    None => readable.contains(&(last.end - 1)),
-                };
+                let is_same_letter =
+                    match log_offset(&retries.store, &topic, QUEUE_ID, last.end - 1)? {
+                        Some(at) => at == anchor,
+                        // The letter cannot be found, but it may just have been damaged, and left out when the queue was
+                        // archived. So trust the ranges if its offset is still within the queue.
+                        None => readable.contains(&(last.end - 1)),
+                    };
                 is_same_letter.then_some(last)
             }
             _ => None,
@@ -115,14 +121,15 @@ impl<'b> DeadLetterQueue<'b> {
     fn mark_handled(self, new: Vec<Range<i64>>) -> Result<i64, Refusal> {
         let retries = self.retries;
         let mut new = Ranges::from_iter(new);
-        if new.end() == 0 {
+        let has_no_new_ranges = new.end() == 0;
+        if has_no_new_ranges {
             return Ok(retries.log.writer()?.end());
         }
         let end = new
             .end()
             .max(self.last_range.as_ref().map_or(0, |last| last.end));
         // -1 matches no log offset.
-        let anchor = log_offset(&retries.store, &self.topic, 0, end - 1)?.unwrap_or(-1);
+        let anchor = log_offset(&retries.store, &self.topic, QUEUE_ID, end - 1)?.unwrap_or(-1);
         // Compact if no stored range is valid, or if one has expired. Also compact if a new range fills the gap before
         // the last stored range. A bulk operation fills that gap last, so its touching ranges are merged only once.
         let has_expired = |range: &Range<i64>| range.end <= self.readable.start;
@@ -138,10 +145,10 @@ impl<'b> DeadLetterQueue<'b> {
                 .for_each(|range| new.insert(range));
         }
         let entry = |range: Range<i64>| {
-            let before = self
+            let joined_start = self
                 .start_of_range_ending_at(range.start)
                 .filter(|_| !should_compact);
-            (before.unwrap_or(range.start) as i32, range.end)
+            (joined_start.unwrap_or(range.start) as i32, range.end)
         };
         let mut changed: QueueOffsets = new.ranges().into_iter().map(entry).collect();
         changed.insert(ANCHOR_KEY, anchor);
@@ -159,13 +166,13 @@ impl<'b> DeadLetterQueue<'b> {
     /// Refuses ranges that would leave the offset table more than half full, because consumer groups need the room. A
     /// range that extends a stored one needs no new entry.
     fn check_capacity(&self, ranges: &[Range<i64>]) -> Result<(), Refusal> {
-        let is_new = |range: &&Range<i64>| {
+        let needs_new_entry = |range: &&Range<i64>| {
             range.start > self.readable.start
                 && self.start_of_range_ending_at(range.start).is_none()
         };
-        let new = ranges.iter().filter(is_new).count();
+        let new_entries = ranges.iter().filter(needs_new_entry).count();
         let limit = self.retries.config.get().max_offsets;
-        if new > 0 && self.retries.offsets.len() + new > limit / 2 {
+        if new_entries > 0 && self.retries.offsets.len() + new_entries > limit / 2 {
             return Err(Refusal::error(format!(
                 "each run of handled dead letters counts as an offset, and they may fill half of maxOffsets={limit}: \
                  handle the oldest dead letters first, or raise that key"
@@ -203,7 +210,7 @@ impl Retries {
         attempts: Attempts,
         why: &str,
     ) -> Result<PendingChange, Refusal> {
-        // Only the broker's own dead letters are stored without a retry queue.
+        // If the broker itself gives up on the message, `send_back` stores it even for a group without retry queues.
         if !attempts.is_given_up() {
             self.refuse_without_retry_queues(group)?;
         }
@@ -265,22 +272,22 @@ impl Retries {
     /// Refuses a replay if the group's connected members do not read its retry topic. Broadcast and pull consumers do
     /// not.
     fn check_members_read_retries(&self, group: &str) -> Result<(), Refusal> {
-        let Some(running) = self.clients.group(group) else {
+        let Some(online_group) = self.clients.group(group) else {
             return Ok(());
         };
         // POP consumers do get retries. The simple consumers of the gRPC SDKs use POP although they register as pull
         // consumers. They come through a proxy, so their address differs from the connection's peer.
         let uses_pop = || {
-            let mut members = running.members.iter();
+            let mut members = online_group.members.iter();
             members.any(|member| member.address != member.connection.peer())
-                || running
+                || online_group
                     .subscriptions
                     .keys()
                     .any(|topic| self.log.tables().consumes_by_pop(group, topic))
         };
-        let way = if running.model == Some(MessageModel::Broadcasting) {
+        let way = if online_group.model == Some(MessageModel::Broadcasting) {
             "each get all messages"
-        } else if running.consume_type == Some(ConsumeType::ConsumeActively) && !uses_pop() {
+        } else if online_group.consume_type == Some(ConsumeType::ConsumeActively) && !uses_pop() {
             "pull by themselves"
         } else {
             return Ok(());
@@ -314,7 +321,9 @@ impl Retries {
         // Dead letters come from several topics, so check the caller's rights for each.
         if !rights.is_admin() {
             for offset in unhandled.iter().cloned().flatten() {
-                if let Some(letter) = message_in_queue(&self.store, &letters.topic, 0, offset)? {
+                if let Some(letter) =
+                    message_in_queue(&self.store, &letters.topic, QUEUE_ID, offset)?
+                {
                     rights.require(rights.on_message(AccessLevel::Consume, &letter))?;
                 }
             }
@@ -347,7 +356,7 @@ impl Retries {
     ) -> Result<i64, Refusal> {
         let mut sent = Vec::new();
         for offset in offsets.iter().cloned().flatten() {
-            if let Err(refusal) = self.replay(group, (&letters.topic, 0, offset)) {
+            if let Err(refusal) = self.replay(group, (&letters.topic, QUEUE_ID, offset)) {
                 // Mark the letters replayed so far, so that repeating the request does not duplicate them.
                 let done = sent.len();
                 letters.mark_handled(sent)?;

@@ -38,7 +38,8 @@ pub(crate) struct Retries {
     pub(crate) stats: Arc<Stats>,
     pub(crate) metadata: Arc<Metadata>,
     /// Keeps concurrent requests from copying the same message. It is held while an operator replays or discards dead
-    /// letters, or moves a group's offset in a queue, which can make the message at the old offset a dead letter.
+    /// letters. It is also held while an operator moves a group's offset in a queue, because that can make the message
+    /// at the old offset a dead letter.
     pub(crate) dead_letter_lock: Mutex<(), { rank::DEAD_LETTERS }>,
     /// Whether a request has begun to replay dead letters, and has yet to mark them as handled.
     pub(crate) is_replaying: AtomicBool,

@@ -32,6 +32,8 @@ use super::Retries;
 use super::dead_letters::is_unhandled;
 
 const MAX_CACHED_LETTERS: usize = 1024;
+/// The id of the queue that holds the letters in a dead-letter topic.
+const LETTER_QUEUE_ID: i32 = 0;
 /// The most bytes that are read to rebuild a group's cache after a start or a failover.
 const MAX_REBUILD_BYTES: usize = 32 << 20;
 
@@ -78,12 +80,12 @@ fn id_hash(properties: Properties<'_>) -> u64 {
 /// Whether a copy that a consumer has sent has the content of this letter. The copy's born time and born host are the
 /// consumer's, so they are not compared.
 fn is_copy_of(letter: &MessageView, copy: Properties<'_>, body: &[u8]) -> bool {
-    let copied: HashMap<_, _> = copy.iter().collect();
-    let is_copied =
-        |(name, value)| SET_ON_FAILURE.contains(&name) || copied.get(name) == Some(&value);
+    let copy_properties: HashMap<_, _> = copy.iter().collect();
+    let is_ignored_or_equal =
+        |(name, value)| SET_ON_FAILURE.contains(&name) || copy_properties.get(name) == Some(&value);
     letter.body() == body
         && letter.unique_key().is_some()
-        && letter.properties().iter().all(is_copied)
+        && letter.properties().iter().all(is_ignored_or_equal)
 }
 
 /// A hash that is equal for a message and all dead letters made from it. `properties` must be those of the dead letter.
@@ -105,7 +107,7 @@ fn fingerprint<B: AsRef<[u8]>>(message: &MessageView<B>, properties: Properties<
     hasher.finish()
 }
 
-fn entry<B: AsRef<[u8]>>(letter: &MessageView<B>) -> Entry {
+fn entry_of<B: AsRef<[u8]>>(letter: &MessageView<B>) -> Entry {
     let at = letter.physical_offset();
     Entry {
         fingerprint: fingerprint(letter, letter.properties()),
@@ -126,7 +128,10 @@ impl LetterCache {
     /// former master.
     fn catch_up(&mut self, retries: &Retries, topic: &str) -> Result<(), Refusal> {
         let store = &retries.store;
-        let end = store.log_store().next_queue_offset(topic, 0).get();
+        let end = store
+            .log_store()
+            .next_queue_offset(topic, LETTER_QUEUE_ID)
+            .get();
         if end < self.next_queue_offset {
             *self = Self::default();
         }
@@ -134,14 +139,14 @@ impl LetterCache {
         // in the log after that position.
         let dispatched = store.dispatcher().position().get();
         // Read only letters on the local disk, so that storing a new letter never waits for the remote archive.
-        let local = TieredQueue::of(store, topic, 0).local();
+        let local = TieredQueue::of(store, topic, LETTER_QUEUE_ID).local();
         let unread = local.start.max(self.next_queue_offset)..local.end;
         let mut found = Vec::new();
         let mut bytes = 0;
         for offset in unread.clone().rev().take(MAX_CACHED_LETTERS) {
-            let at = local_log_offset(&retries.store, topic, 0, offset)?;
+            let at = local_log_offset(&retries.store, topic, LETTER_QUEUE_ID, offset)?;
             if let Some(Ok(Some(letter))) = at.map(|at| message_at(&retries.store, at)) {
-                found.push(entry(&letter));
+                found.push(entry_of(&letter));
                 bytes += letter.size();
             }
             if bytes > MAX_REBUILD_BYTES {
@@ -154,7 +159,7 @@ impl LetterCache {
         if next < end {
             scan(store, dispatched..retries.log.end(), |record| {
                 if record.topic() == topic && record.queue_offset() >= next {
-                    self.push(entry(record));
+                    self.push(entry_of(record));
                 }
                 Ok(())
             })?;
@@ -254,7 +259,7 @@ impl Retries {
             bytes.and_then(|bytes| parse_intact_record(&self.store, cached.log_range.start, bytes));
         Ok(record.filter(|letter| {
             letter.topic() == topic
-                && entry(letter) == *cached
+                && entry_of(letter) == *cached
                 && !is_below_low_watermark(&self.store, letter)
         }))
     }
@@ -272,7 +277,7 @@ impl Retries {
         // An undispatched letter cannot have been handled. A dispatched one must still be the letter at its queue
         // offset, and be unhandled.
         Ok(at >= self.store.dispatcher().position().get()
-            || local_log_offset(&self.store, letter.topic(), 0, offset)? == Some(at)
+            || local_log_offset(&self.store, letter.topic(), LETTER_QUEUE_ID, offset)? == Some(at)
                 && is_unhandled(self, group, offset)?)
     }
 }

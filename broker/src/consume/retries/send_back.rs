@@ -124,11 +124,11 @@ impl Retries {
                 "No slave is in sync (brokerRole=SYNC_MASTER)",
             ));
         }
-        let limit = request
+        let max_retries = request
             .max_reconsume_times
             .unwrap_or(settings.retry_max_times);
         let destination =
-            self.choose_destination(request, &message, limit, settings.retry_queue_nums)?;
+            self.choose_destination(request, &message, max_retries, settings.retry_queue_nums)?;
         let mut copy = Redelivery {
             request,
             message: &message,
@@ -153,16 +153,16 @@ impl Retries {
             .ok_or_else(|| missing(""))
     }
 
-    /// Creates the group's retry topic if it is missing. `limit` is the number of retries.
+    /// Creates the group's retry topic if it is missing.
     fn choose_destination(
         &self,
         request: &SendBack<'_>,
         message: &MessageView,
-        limit: i32,
+        max_retries: i32,
         retry_queues: i32,
     ) -> Result<Destination, Refusal> {
         let (group, attempts) = (request.group, request.attempts);
-        let is_dead_letter = message.reconsume_times() >= limit || request.delay_level < 0;
+        let is_dead_letter = message.reconsume_times() >= max_retries || request.delay_level < 0;
         let retry_topic = name::retry_topic(group);
         let flag = retry_topic_flag(request.unit_mode);
         let topic = self
@@ -230,7 +230,9 @@ impl Retries {
         let topic = copy.original_topic();
         let end = match copy.destination {
             Destination::DeadLetter => {
-                self.metadata.topic_or_create(&target, 1, READ_WRITE, 0)?;
+                let (queue_count, sys_flag) = (1, 0);
+                self.metadata
+                    .topic_or_create(&target, queue_count, READ_WRITE, sys_flag)?;
                 let append = || append().inspect(|_| self.stats.became_dead_letter(topic, group));
                 self.store_letter_once(group, message, properties.properties(), append)?
             }
@@ -336,7 +338,7 @@ impl Redelivery<'_> {
     }
 
     fn build_properties(&self, retries: &Retries) -> PropertiesBuf {
-        let old: Properties<'_> = self.message.properties();
+        let old_properties: Properties<'_> = self.message.properties();
         let level = delay_target(&retries.delay_levels, self.destination.level())
             .map_or(0, |delay_queue| delay_queue.level)
             .to_string();
@@ -352,7 +354,9 @@ impl Redelivery<'_> {
             (property::RETRY_TOPIC, self.original_topic()),
             (
                 property::ORIGIN_MESSAGE_ID,
-                old.get(property::ORIGIN_MESSAGE_ID).unwrap_or(&offset_id),
+                old_properties
+                    .get(property::ORIGIN_MESSAGE_ID)
+                    .unwrap_or(&offset_id),
             ),
             (property::DELAY, &level),
         ];
@@ -363,7 +367,7 @@ impl Redelivery<'_> {
                 self.message.unique_key().unwrap_or(&offset_id),
             ));
         }
-        match (self.request.attempts, old.get(FILTER_FAILED_AT)) {
+        match (self.request.attempts, old_properties.get(FILTER_FAILED_AT)) {
             (Attempts::FilterFailed, _) => added.push((FILTER_FAILED_AT, &attempts)),
             // A replayed message is filtered again only if no handler has seen it, that is, if `FILTER_FAILED_AT`
             // equals its count of attempts. A replay resets that count. So the property gets the new count if the two
@@ -379,7 +383,7 @@ impl Redelivery<'_> {
             added.push((property::REAL_TOPIC, &target));
             added.push((property::REAL_QID, &queue_id));
         }
-        let properties = with_properties(old, &added);
+        let properties = with_properties(old_properties, &added);
         match self.request.error {
             Some(text) => with_error(properties, text),
             None => properties,

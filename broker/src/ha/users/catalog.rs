@@ -14,8 +14,8 @@ use minimq_protocol::internal::catalog::content::Content;
 use super::ReplicatedUsers;
 
 impl ReplicatedUsers {
-    /// Whether the active users are still those that were last found equal to the catalog's. Each change puts the users
-    /// in a new `Arc`, so comparing pointers is enough.
+    /// Whether the active users are unchanged since `apply_catalog` last found that they equal the catalog's. Each
+    /// change puts the users in a new `Arc`, so comparing pointers is enough.
     pub(crate) fn match_catalog(&self) -> bool {
         let active = Arc::downgrade(&self.active());
         self.state.lock().applied_from_catalog.ptr_eq(&active)
@@ -87,7 +87,8 @@ impl ReplicatedUsers {
     /// Whether replacing the `local` users of `users.json` with `new` could lose changes that the catalog never had.
     fn may_have_local_changes(&self, local: &Users, new: &Users, catalog: &Content) -> bool {
         let is_not_from_catalog = local.revision_in(&catalog.version.id).is_none();
-        self.control.trouble().is_some()
+        let is_file_invalid = self.control.trouble().is_some();
+        is_file_invalid
             || local.are_edited() && !local.has_same_users(new)
             || is_not_from_catalog && local.has_created_users_beyond(new)
     }

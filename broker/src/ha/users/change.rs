@@ -110,17 +110,17 @@ impl Replication {
             }
             edit(users)
         })?;
-        let marker_written = self.log.writer().and_then(|mut writer| {
+        let pending_change = self.log.writer().and_then(|mut writer| {
             // If this broker has stepped down meanwhile, the new master's users may have overwritten the change.
             if stepped_down.is_cancelled() {
                 return Err(not_master());
             }
-            // The marker is a log record that changes nothing. A slave gets the new users before it gets the marker, so
-            // the change is durable once the marker is.
+            // Write a journal record that changes nothing. A slave gets the new users before it gets this record, so
+            // the change is durable once the record is.
             writer.write([Change::TopicsVersion(self.topics.version())])?;
             Ok(durability.for_change_ending_at(writer.end()))
         });
-        marker_written.map_err(|cause| {
+        pending_change.map_err(|cause| {
             let remark = format!(
                 "the master has made the change, but a failover may undo it, so repeat it later: {}",
                 cause.remark
@@ -129,7 +129,7 @@ impl Replication {
         })
     }
 
-    /// Like [`Replication::change_users`], but without the marker record. A slave uses this if its master sends no
+    /// Like [`Replication::change_users`], but writes no journal record. A slave uses this if its master sends no
     /// users.
     pub(crate) fn change_local_users(
         &self,

@@ -35,13 +35,14 @@ impl Replication {
             .as_ref()
             .is_some_and(|(id, _)| *id == self.identity.id);
         if committed.epoch == FIRST_EPOCH && committed.in_sync.iter().eq([&self.identity.id]) {
-            // This broker is the set's first master, so its users are those of the set. `snapshot` saves a revision of
-            // them to disk, after which this broker no longer counts as new, even if it restarts with an empty log.
+            // This broker is the set's first master, so its users become the set's users. `snapshot` saves their
+            // revision to disk, after which this broker no longer counts as new, even if it restarts with an empty log.
             may_block(|| users.snapshot());
         } else if committed.epoch >= FIRST_EPOCH
             && !users.set_had_master.swap(true, Ordering::Relaxed)
             && let Some(reason) = self.promotion_blocker()
         {
+            // The `swap` ensures that this is logged only once.
             tracing::info!("{reason}");
         }
         !is_elected || self.election_blocker().is_none()
@@ -50,7 +51,10 @@ impl Replication {
     /// Why this broker must not be elected.
     pub(super) fn election_blocker(&self) -> Option<String> {
         let had_master = self.users.as_ref()?.set_had_master.load(Ordering::Relaxed);
-        had_master.then(|| self.promotion_blocker())?
+        if !had_master {
+            return None;
+        }
+        self.promotion_blocker()
     }
 
     /// Why this broker must not replace a master, even if an operator forces the promotion: it is new, and has only the

@@ -84,11 +84,11 @@ impl UserFiles {
 
     /// The copies that no operator has deleted yet.
     pub(super) fn quarantined(&self) -> Vec<PathBuf> {
-        let folder = self
+        let entries = self
             .users
             .parent()
             .and_then(|folder| fs::read_dir(folder).ok());
-        let mut paths: Vec<PathBuf> = folder
+        let mut paths: Vec<PathBuf> = entries
             .into_iter()
             .flatten()
             .flatten()

@@ -177,6 +177,7 @@ impl Replication {
                  so a slave cannot copy its master with it: correct the user, or correct the key and restart"
             ));
         }
+        // A quarantined file is a copy of this broker's own users from before they were replaced.
         users
             .files
             .quarantined()
@@ -189,6 +190,7 @@ impl Replication {
     fn local_admin_account(&self) -> Option<&str> {
         let account = self.account.as_ref()?;
         let name = account.access_key();
+        // Signing any content shows whether the account's secret matches the user's password.
         self.access
             .as_ref()?
             .is_proved_admin(name, b"", &account.prove(b""))

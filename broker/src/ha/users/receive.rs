@@ -27,7 +27,7 @@ use super::files::Revision;
 const MAX_LEN: usize = 64 << 20;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// In the messages, "it" is the master.
+/// In the error messages, "it" and "its" refer to the master.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::ha) enum ReceiveError {
     #[error("this slave cannot store its users: {0}")]
@@ -75,8 +75,8 @@ pub(in crate::ha) struct UserReceiver<'b> {
 
 impl<'b> UserReceiver<'b> {
     pub(in crate::ha) fn new(ha: &'b Replication) -> Self {
-        // A master also receives a log, when it recovers its own from a slave after a power cut. It expects no users
-        // then, because it has them on disk.
+        // A master also receives a log, when it restores its own log from a slave after a power cut. The master expects
+        // no users then, because it has them on disk.
         let expects_users = ha.users.is_some() && ha.config.get().is_slave();
         Self {
             ha,
@@ -147,9 +147,14 @@ impl<'b> UserReceiver<'b> {
         match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::MustFetch => {
                 if let Some(master_users) = self.fetch().await? {
-                    // Fetched users have no revision, so they get 0.
+                    // Fetched users have no revision.
+                    let no_revision = 0;
                     may_block(|| {
-                        users.replace_with_master_users(master_users, 0, self.ha.is_new_slave())
+                        users.replace_with_master_users(
+                            master_users,
+                            no_revision,
+                            self.ha.is_new_slave(),
+                        )
                     })?;
                 }
             }
@@ -223,7 +228,7 @@ impl ReplicatedUsers {
         &self,
         mut master_users: Users,
         number: i64,
-        is_new_member: bool,
+        is_new_slave: bool,
     ) -> Result<(), UserError> {
         let mut state = self.state.lock();
         // Load any edit of `users.json`.
@@ -244,16 +249,16 @@ impl ReplicatedUsers {
         {
             master_users = Users::clone(&local);
         }
-        let digest = master_users.digest();
+        let new_digest = master_users.digest();
         // No quarantine is needed in three cases: the local users came from the catalog, they are an unchanged earlier
         // revision from a master, or they are a new slave's initial users.
         let has_no_local_changes = match &state.revision {
             _ if is_of_same_catalog => true,
             Some(last) => last.digest == local_digest && last.number < number,
-            None => is_new_member && local.are_all_initial(),
+            None => is_new_slave && local.are_all_initial(),
         };
         let is_file_invalid = self.control.trouble().is_some();
-        if is_file_invalid || local_digest != digest && !has_no_local_changes {
+        if is_file_invalid || local_digest != new_digest && !has_no_local_changes {
             self.files
                 .quarantine(&master_users)
                 .map_err(|error| format!("its own cannot be kept aside: {error}"))?;
@@ -266,8 +271,13 @@ impl ReplicatedUsers {
                 digest: self.active().digest(),
             });
         })?;
-        self.files
-            .update_revision(&mut state.revision, Revision { number, digest });
+        self.files.update_revision(
+            &mut state.revision,
+            Revision {
+                number,
+                digest: new_digest,
+            },
+        );
         self.file_was_lost.store(false, Ordering::Relaxed);
         self.received_revision.send_replace(number);
         Ok(())

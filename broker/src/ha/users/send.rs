@@ -1,5 +1,5 @@
-//! The master's side of replicating ACL users: sends all users and policies on a slave's replication connection, at its
-//! start and after each change.
+//! The master's side of replicating ACL users: sends all users and policies on a slave's replication connection, when
+//! the connection starts and after each change.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -62,14 +62,14 @@ impl ReplicatedUsers {
 
 impl Snapshot {
     fn to_frames(&self) -> Vec<Frame> {
-        let mut rest = Bytes::from(self.users.to_json());
+        let mut remaining_json = Bytes::from(self.users.to_json());
         let mut frames = Vec::new();
-        while !rest.is_empty() {
-            let bytes = rest.split_to(rest.len().min(MAX_PAYLOAD_LEN));
+        while !remaining_json.is_empty() {
+            let bytes = remaining_json.split_to(remaining_json.len().min(MAX_PAYLOAD_LEN));
             frames.push(Frame::Users(UsersPart {
                 revision: self.revision,
                 last_request: self.last_request,
-                is_last: rest.is_empty(),
+                is_last: remaining_json.is_empty(),
                 bytes,
             }));
         }

@@ -38,8 +38,8 @@ pub(super) enum Predecessor {
 /// Where this broker's `fileReservedTime` comes from.
 pub(super) struct RetentionOrigin {
     pub(super) predecessor: Predecessor,
-    /// The periods that were in the journal when an admin request changed `fileReservedTime`, if one has. The request
-    /// takes effect before the journal records it, so these periods are ignored while the journal still has them.
+    /// If an admin request has changed `fileReservedTime`, the periods that were in the journal at that time. The
+    /// request takes effect before the journal records it, so these periods are ignored while the journal has them.
     pub(super) overridden: Option<Vec<RetentionPeriod>>,
 }
 
@@ -63,22 +63,22 @@ impl RetentionOrigin {
             }];
         }
         let mut periods = recorded.to_vec();
-        let last = periods.pop().unwrap_or(IMPLIED_RETENTION);
-        if last.hours == hours {
+        let open_period = periods.pop().unwrap_or(IMPLIED_RETENTION);
+        if open_period.hours == hours {
             return recorded.to_vec();
         }
         let was_set_by_this_broker = match self.predecessor {
-            Predecessor::LastRun { hours } => hours == last.hours,
+            Predecessor::LastRun { hours } => hours == open_period.hours,
             Predecessor::Unknown => recorded.is_empty(),
             Predecessor::OtherBroker => false,
         };
         // The setting differs from the open period. If that period came from an admin request or another broker, close
         // it at the end of the log, so that existing messages keep their retention. Otherwise the operator has edited
         // this broker's own configuration, and the new value applies to existing messages too.
-        if last.is_set_by_admin || !was_set_by_this_broker {
+        if open_period.is_set_by_admin || !was_set_by_this_broker {
             periods.push(RetentionPeriod {
                 end_offset: log.end,
-                ..last
+                ..open_period
             });
         }
         periods.retain(|period| period.hours > hours && period.end_offset > log.start);

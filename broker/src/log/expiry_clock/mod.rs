@@ -166,8 +166,8 @@ impl ExpiryClock {
         let log = self.store.log();
         let offsets = log.min_offset().get()..log.max_offset().get();
         let mut origin = self.retention_origin.lock();
-        // Once the journal has other periods, it has recorded the admin request that set `overridden`. Clear the field,
-        // so that the old periods are not ignored if they are ever recorded again.
+        // `overridden` holds the periods that an admin request has replaced. Once the journal has other periods, it has
+        // recorded that request. Clear the field then, so that the old periods count if they are ever recorded again.
         origin.overridden.take_if(|periods| *periods != recorded);
         if !config.is_slave() {
             origin.periods_for_master(&recorded, config.store.file_reserved_time, offsets)
@@ -202,8 +202,8 @@ impl ExpiryClock {
         }
     }
 
-    /// An upper bound on when a queue lock was renewed, or `None` without locks. It lies after the next tick, so it
-    /// also covers renewals between this save and a crash.
+    /// An upper bound on when a queue lock was renewed, or `None` without locks. The bound lies after the next tick, so
+    /// it also covers renewals between this save and a crash.
     fn lock_renewal_time_to_save_ms(&self) -> Option<i64> {
         let next_tick_ms = self.clock.now_ms() + TICK_INTERVAL.as_millis() as i64;
         (self.locks.count() > 0)
@@ -233,10 +233,10 @@ impl ExpiryClock {
     }
 
     async fn run_monitor(self: Arc<Self>, stopping: CancellationToken) {
-        let mut saved = String::new();
+        let mut saved_text = String::new();
         let mut was_suspended = false;
         loop {
-            let is_last = stopping
+            let is_last_tick = stopping
                 .run_until_cancelled(tokio::time::sleep(TICK_INTERVAL))
                 .await
                 .is_none();
@@ -251,13 +251,13 @@ impl ExpiryClock {
             self.monitor.lock().history.retention_hours = Some(hours);
             self.monitor.lock().history.locks_renewed_ms = self.lock_renewal_time_to_save_ms();
             let text = self.monitor.lock().history.to_text();
-            if text != saved {
-                saved.clone_from(&text);
+            if text != saved_text {
+                saved_text.clone_from(&text);
                 let clock = self.clone();
                 // `in_thread` fails only if the runtime shuts down.
                 let _ = in_thread(move || clock.file.write_or_log(|| text.into_bytes())).await;
             }
-            if is_last {
+            if is_last_tick {
                 return;
             }
         }

@@ -1,5 +1,5 @@
 //! Once a second, a master writes its retention periods and corrections to the journal, if they differ from the
-//! recorded ones. Its successor may have other settings and another clock, and would otherwise expire messages early.
+//! recorded ones. Without this record, a later master with other settings or another clock could expire messages early.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Log {
     pub(crate) async fn run_expiry_clock(self: Arc<Self>, stopping: CancellationToken) {
-        let record = async {
+        let recording_loop = async {
             loop {
                 if !self.pending_expiry_edits().is_empty() {
                     let log = self.clone();
@@ -26,7 +26,7 @@ impl Log {
         };
         tokio::join!(
             self.expiry_clock.clone().run_monitor(stopping.clone()),
-            stopping.run_until_cancelled(record)
+            stopping.run_until_cancelled(recording_loop)
         );
     }
 
@@ -38,8 +38,8 @@ impl Log {
         let _ = self.write_expiry_edits();
     }
 
-    /// The earlier `fileReservedTime` that still applies to a topic's oldest messages. Returns 0 if it is not above the
-    /// current setting, or if the topic has a retention of its own.
+    /// The earlier `fileReservedTime` that still applies to a topic's oldest messages. Returns 0 if that time is not
+    /// above the current setting, or if the topic has a retention of its own.
     pub(crate) fn former_retention_hours(&self, topic: &str) -> i64 {
         let topic_hours = self
             .tables()
@@ -59,11 +59,11 @@ impl Log {
         }
         let recorded = &self.tables().expiry;
         let periods = self.expiry_clock.retention_periods();
-        let periods = (periods != recorded.retention_periods())
+        let periods_edit = (periods != recorded.retention_periods())
             .then_some(ExpiryEdit::RetentionPeriods(periods));
         let corrections = recorded.corrections();
-        let corrections = self.expiry_clock.monitor.lock().pending_edit(corrections);
-        periods.into_iter().chain(corrections).collect()
+        let corrections_edit = self.expiry_clock.monitor.lock().pending_edit(corrections);
+        periods_edit.into_iter().chain(corrections_edit).collect()
     }
 
     /// Blocks on disk I/O.

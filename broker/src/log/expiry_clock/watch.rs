@@ -3,11 +3,12 @@
 //! A message's age is the wall clock minus its timestamp, so a clock that jumps a week ahead would expire a week of
 //! messages early. There are two defences:
 //!
-//! - A step suspends expiry until it is undone, or until the clock has kept its new time for a *probation* period.
-//!   Further jumps in that time count as part of the same step. A clock that is ahead of the name servers (*skew*)
-//!   suspends expiry too.
-//! - Once expiry resumes, a correction keeps the jump from making messages look older. It says that the timestamps in a
-//!   range of the log may be up to `behind_ms` too early, and that all those messages were stored by `latest_ms`.
+//! - A jump of the clock begins a *step*. Expiry is suspended until the step is undone, or until the clock has kept its
+//!   new time for a *probation* period. Further jumps in that time count as part of the same step. A clock that is
+//!   ahead of the name servers (*skew*) suspends expiry too.
+//! - Once expiry resumes, a correction keeps the jump from making messages look older. The correction says that the
+//!   timestamps in a range of the log may be up to `behind_ms` too early, and that all those messages were stored by
+//!   `latest_ms`.
 //!
 //! The wall clock is compared with three sources of time, each of which covers a case that the others miss. The
 //! monotonic clock reveals a jump, but only within one boot of the machine. The name servers reveal a clock that was
@@ -205,14 +206,14 @@ impl ClockMonitor {
 
     /// The wall clock, or the time of the name servers if they are ahead of it beyond the tolerance.
     fn latest_known_time_ms(&self, now: ClockReading) -> i64 {
-        now.wall_ms
-            .saturating_sub(self.skew_ms(now).unwrap_or(0).min(0))
+        let negative_skew_ms = self.skew_ms(now).unwrap_or(0).min(0);
+        now.wall_ms.saturating_sub(negative_skew_ms)
     }
 
     /// The journal edit that records this broker's corrections. `None` if the journal is up to date.
     pub(super) fn pending_edit(
         &mut self,
-        mut recorded: BTreeMap<i64, Corrections>,
+        mut recorded_by_broker: BTreeMap<i64, Corrections>,
     ) -> Option<ExpiryEdit> {
         let ClockHistory {
             corrections,
@@ -220,7 +221,7 @@ impl ClockMonitor {
             ..
         } = &mut self.history;
         let recorded = member_id
-            .and_then(|member| recorded.remove(&member))
+            .and_then(|member| recorded_by_broker.remove(&member))
             .unwrap_or_default();
         // Avoid a loop: while the clock is behind, the record of a correction itself extends that correction, which
         // would need yet another record.
@@ -383,10 +384,10 @@ impl ClockMonitor {
         let corrections = &mut self.history.corrections;
         match corrections.0.last_mut() {
             // The previous sample was backdated: extend its correction over the new records.
-            Some(open) if self.is_backdated => {
-                open.offsets.end = now.log_end;
-                open.behind_ms = open.behind_ms.max(behind_ms);
-                open.latest_ms = open.latest_ms.max(latest_ms);
+            Some(ongoing) if self.is_backdated => {
+                ongoing.offsets.end = now.log_end;
+                ongoing.behind_ms = ongoing.behind_ms.max(behind_ms);
+                ongoing.latest_ms = ongoing.latest_ms.max(latest_ms);
             }
             _ if is_backdated => corrections.add(Correction {
                 offsets: self.last_sample.log_end..now.log_end,
@@ -410,6 +411,12 @@ fn ahead_ms(now: ClockReading, earlier: ClockReading) -> i64 {
 mod tests {
     use super::*;
 
+    const WITH_NAME_SERVERS: bool = true;
+    const WITHOUT_NAME_SERVERS: bool = false;
+    const FIRST_RECORD: std::ops::Range<i64> = 0..1;
+    /// A record that still has this age on a later day has not aged by the clock's jump.
+    const AGE_ON_DAY_0_MS: i64 = 7;
+
     fn on_day(day: i64) -> Sample {
         Sample {
             clock: ClockReading {
@@ -421,55 +428,84 @@ mod tests {
         }
     }
 
-    fn restart(watch: &ClockMonitor, now: Sample) -> ClockMonitor {
+    fn first_start(now: Sample, has_name_servers: bool) -> ClockMonitor {
+        let (history, boot_id) = (None, None);
+        ClockMonitor::new(history, now, has_name_servers, boot_id)
+    }
+
+    fn restart(monitor: &ClockMonitor, now: Sample) -> ClockMonitor {
+        let boot_id = None;
         ClockMonitor::new(
-            Some(ClockHistory::parse(watch.history.to_text().as_bytes()).unwrap()),
+            Some(ClockHistory::parse(monitor.history.to_text().as_bytes()).unwrap()),
             now,
-            true,
-            None,
+            WITH_NAME_SERVERS,
+            boot_id,
         )
     }
 
     #[test]
     fn after_a_long_stop_most_name_servers_must_confirm_the_clock() {
         let now = on_day(30);
-        let mut watch = ClockMonitor::new(None, on_day(0), true, None);
+        let mut monitor = first_start(on_day(0), WITH_NAME_SERVERS);
         for _ in 0..2 {
-            watch = restart(&watch, now);
-            assert_eq!(watch.observe(now).err(), Some(Suspension::AwaitsNameServer));
+            monitor = restart(&monitor, now);
+            assert_eq!(
+                monitor.observe(now).err(),
+                Some(Suspension::AwaitsNameServer)
+            );
         }
-        watch.record_name_server_time("a", Some(0), 0);
-        watch.record_name_server_time("b", Some(30 * DAY_MS), 0);
+        monitor.record_name_server_time("a", Some(0), 0);
+        monitor.record_name_server_time("b", Some(30 * DAY_MS), 0);
         assert_eq!(
-            watch.observe(now).err(),
+            monitor.observe(now).err(),
             Some(Suspension::AheadOfNameServers { by_ms: 30 * DAY_MS })
         );
-        watch.confirm_downtime(now.clock);
-        watch.record_name_server_time("c", Some(30 * DAY_MS), 0);
+        // This has no effect while the clock is ahead.
+        monitor.confirm_downtime(now.clock);
+        monitor.record_name_server_time("c", Some(30 * DAY_MS), 0);
         assert_eq!(
-            watch.observe(now).unwrap().age_ms(0..1, -7),
-            7,
-            "they may share this machine's clock"
+            monitor
+                .observe(now)
+                .unwrap()
+                .age_ms(FIRST_RECORD, -AGE_ON_DAY_0_MS),
+            AGE_ON_DAY_0_MS,
+            "the downtime is still unconfirmed, because the name servers may share this machine's clock"
         );
-        watch.confirm_downtime(now.clock);
-        assert_eq!(watch.observe(now).unwrap().age_ms(0..1, 0), 30 * DAY_MS);
+        monitor.confirm_downtime(now.clock);
+        assert_eq!(
+            monitor.observe(now).unwrap().age_ms(FIRST_RECORD, 0),
+            30 * DAY_MS
+        );
     }
 
     #[test]
     fn a_reboot_with_a_later_clock_is_no_age_without_a_name_server() {
-        let mut watch = ClockMonitor::new(None, on_day(0), false, Some(1));
+        let (history, boot_id) = (None, Some(1));
+        let mut monitor = ClockMonitor::new(history, on_day(0), WITHOUT_NAME_SERVERS, boot_id);
         for (day, boot_id) in [(0, 1), (30, 2), (30, 2), (40, 3)] {
-            let history = ClockHistory::parse(watch.history.to_text().as_bytes()).ok();
-            watch = ClockMonitor::new(history, on_day(day), false, Some(boot_id));
-            assert_eq!(watch.observe(on_day(day)).unwrap().age_ms(0..1, -7), 7);
+            let history = ClockHistory::parse(monitor.history.to_text().as_bytes()).ok();
+            monitor = ClockMonitor::new(history, on_day(day), WITHOUT_NAME_SERVERS, Some(boot_id));
+            assert_eq!(
+                monitor
+                    .observe(on_day(day))
+                    .unwrap()
+                    .age_ms(FIRST_RECORD, -AGE_ON_DAY_0_MS),
+                AGE_ON_DAY_0_MS
+            );
         }
     }
 
     #[test]
     fn a_step_to_the_time_of_the_name_servers_is_trusted_at_once_and_is_no_age() {
-        let mut watch = ClockMonitor::new(None, on_day(0), true, None);
-        watch.record_name_server_time("a", Some(900 * DAY_MS), 0);
-        assert_eq!(watch.observe(on_day(900)).unwrap().age_ms(0..1, -7), 7);
+        let mut monitor = first_start(on_day(0), WITH_NAME_SERVERS);
+        monitor.record_name_server_time("a", Some(900 * DAY_MS), 0);
+        assert_eq!(
+            monitor
+                .observe(on_day(900))
+                .unwrap()
+                .age_ms(FIRST_RECORD, -AGE_ON_DAY_0_MS),
+            AGE_ON_DAY_0_MS
+        );
     }
 
     #[test]
@@ -478,27 +514,31 @@ mod tests {
             stored_ms: 900 * DAY_MS,
             ..on_day(0)
         };
-        let mut watch = ClockMonitor::new(None, now, false, None);
-        assert!(watch.observe(now).is_ok());
+        let mut monitor = first_start(now, WITHOUT_NAME_SERVERS);
+        assert!(monitor.observe(now).is_ok());
         now.clock = ClockReading {
             wall_ms: DAY_MS,
             monotonic_ms: DAY_MS,
         };
         now.log_end += 1;
         now.stored_ms = 0;
-        assert!(watch.observe(now).unwrap().corrections.is_empty());
+        assert!(monitor.observe(now).unwrap().corrections.is_empty());
     }
 
     #[test]
     fn many_steps_take_little_room_and_are_no_age() {
-        let mut watch = ClockMonitor::new(None, on_day(0), false, None);
+        let mut monitor = first_start(on_day(0), WITHOUT_NAME_SERVERS);
+        // The clock jumps a day ahead in each odd hour, and has passed its probation in the next even hour.
         for hour in 1..=400 {
             let mut now = on_day((hour + 1) / 2);
             now.clock.wall_ms += hour * HOUR_MS;
             now.clock.monotonic_ms += hour * HOUR_MS;
-            let age_ms = watch.observe(now).ok().map(|ages| ages.age_ms(0..1, 0));
+            let age_ms = monitor
+                .observe(now)
+                .ok()
+                .map(|ages| ages.age_ms(FIRST_RECORD, 0));
             assert_eq!(age_ms, (hour % 2 == 0).then_some(hour * HOUR_MS));
         }
-        assert!(watch.history.corrections.0.len() < 100);
+        assert!(monitor.history.corrections.0.len() < 100);
     }
 }

@@ -61,8 +61,8 @@ pub(crate) fn replay<V: Item>(
         let complete_len = content.iter().rposition(|byte| *byte == b'\n').unwrap_or(0);
         let lines = content[..complete_len].split(|byte| *byte == b'\n');
         for (index, line) in lines.enumerate().filter(|(_, line)| !line.is_empty()) {
-            let read = Line::parse(line).and_then(|line| Some((V::read(line.json).ok()?, line)));
-            let Some(((after, changed), line)) = read else {
+            let parsed = Line::parse(line).and_then(|line| Some((V::read(line.json).ok()?, line)));
+            let Some(((version_after, changed), line)) = parsed else {
                 tracing::error!(path = %path.display(), line = index + 1, "the line is damaged: its change is lost");
                 continue;
             };
@@ -70,7 +70,7 @@ pub(crate) fn replay<V: Item>(
             if !has_reached_new_changes {
                 continue;
             }
-            version = Some(after);
+            version = Some(version_after);
             if line.removes {
                 changed.keys().for_each(|name| _ = items.remove(name))
             } else {
@@ -105,11 +105,11 @@ fn journal_paths(table_file: &Path) -> Result<Vec<PathBuf>, AtomicFileError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.map_err(|error| io_error("list", folder, error))?,
     };
-    let numbered = |entry: fs::DirEntry| {
+    let number_and_path = |entry: fs::DirEntry| {
         let name = entry.file_name().into_string().ok()?;
         let number: u64 = name.strip_prefix(&prefix)?.parse().ok()?;
         Some((number, entry.path()))
     };
-    let numbered: BTreeMap<_, _> = entries.flatten().filter_map(numbered).collect();
+    let numbered: BTreeMap<_, _> = entries.flatten().filter_map(number_and_path).collect();
     Ok(numbered.into_values().collect())
 }

@@ -51,17 +51,17 @@ pub(crate) struct Exports {
 impl Exports {
     pub(crate) fn open(root: &Path) -> Result<Self, AtomicFileError> {
         let folder = root.join("config");
-        let list =
+        let checksum_file =
             atomic_file::read_with_fallback(&folder.join(CHECKSUM_FILE), PropertiesFile::parse)?;
-        let checksums_in = |list: &PropertiesFile, name| {
-            let checksums = list.get(name).unwrap_or_default().split(',');
+        let checksums_in = |file: &PropertiesFile, name| {
+            let checksums = file.get(name).unwrap_or_default().split(',');
             checksums
                 .filter_map(|checksum| checksum.parse().ok())
                 .collect()
         };
-        let checksums = list.map(|list| {
+        let checksums = checksum_file.map(|file| {
             FILES
-                .map(|name| (name, checksums_in(&list.value, name)))
+                .map(|name| (name, checksums_in(&file.value, name)))
                 .into()
         });
         Ok(Self {
@@ -129,9 +129,9 @@ impl Exports {
                 self.checksum_of(name)?.into_iter().collect::<Vec<_>>(),
             );
         }
-        let is_listed = |(name, checksum): (&&str, &Vec<u32>)| {
+        let is_listed = |(name, on_disk): (&&str, &Vec<u32>)| {
             let known = checksums.as_ref().and_then(|checksums| checksums.get(name));
-            known.is_some_and(|known| checksum.iter().all(|checksum| known.contains(checksum)))
+            known.is_some_and(|known| on_disk.iter().all(|checksum| known.contains(checksum)))
         };
         if !current.iter().all(is_listed) {
             self.write_checksum_file(&current)?;

@@ -27,7 +27,7 @@ use super::{Gap, Origin, first_half_offset};
 
 /// Maximum body length of a record with more than one change.
 const MAX_BODY_LEN: usize = 256 << 10;
-/// Upper bound for the bytes that a record takes besides its body, including the end-of-file marker and the checksum
+/// Upper bound for the bytes that a record takes besides its body, including the log file's end mark and the checksum
 /// (`SEAL_LEN`).
 pub(super) const RECORD_OVERHEAD: usize = 128 + SEAL_LEN;
 /// Maximum number of log bytes that a new master scans for copies of waiting messages. A master journals its progress
@@ -76,8 +76,8 @@ pub(crate) trait JournalLog {
     /// The range of the last confirmed record that begins below an offset.
     fn last_below(&self, below: i64) -> Result<Option<Range<i64>>, StoreError>;
 
-    /// The range of the journal's last record, if it was damaged and crash recovery has truncated it. No later record
-    /// reveals that gap, so it is remembered in a file.
+    /// The range of the journal's last record, if that record was damaged and crash recovery has truncated it. No later
+    /// record reveals this gap, so the range is remembered in a file.
     fn lost_tail(&self) -> Option<Range<i64>>;
 
     fn body(&self, range: &Range<i64>) -> Result<RecordBody, StoreError>;
@@ -160,17 +160,17 @@ impl StoreLog {
     /// The log range that must be copied from a replica to repair `gap`. It may include other damaged records.
     pub(crate) fn damaged_range(&self, gap: &Gap) -> Option<Range<i64>> {
         let damaged = self.store.log_store().damage().ranges();
-        let mut known = damaged.iter().map(|range| range.from.get()..range.to.get());
+        let mut known_ranges = damaged.iter().map(|range| range.from.get()..range.to.get());
         // A record begins with its size in four bytes.
-        let stated_end = || {
+        let end_from_size_field = || {
             let size = read_bytes(&self.store, gap.at..gap.at + 4).ok()??;
             Some(gap.at + i64::from(u32::from_be_bytes(*size.first_chunk()?)))
         };
         // If the store knows no damaged range here, use the record's own range. If recovery has truncated the log
         // before this record, begin the range at the end of the log.
-        known
+        known_ranges
             .find(|part| part.contains(&gap.at))
-            .or_else(|| Some(gap.at.min(self.end())..gap.end.or_else(stated_end)?))
+            .or_else(|| Some(gap.at.min(self.end())..gap.end.or_else(end_from_size_field)?))
     }
 
     /// The unverified body of a damaged record, if its length fields are still consistent. It hints at what was lost,
@@ -239,14 +239,14 @@ impl StoreLog {
     /// If `record` commits a transaction, identifies that transaction by the half message that the record points to.
     /// RocketMQ also records a commit in an op message, but the op message may not have reached this log.
     fn commit_origin(&self, record: &RecordRef<'_>) -> Option<Origin> {
-        let at = record.prepared_transaction_offset();
-        if at <= 0 || transaction(record.sys_flag()) != TRANSACTION_COMMIT {
+        let half_log_offset = record.prepared_transaction_offset();
+        if half_log_offset <= 0 || transaction(record.sys_flag()) != TRANSACTION_COMMIT {
             return None;
         }
         let half = self
             .store
             .reader()
-            .record(PhysicalOffset(at), Blocking::Allowed)
+            .record(PhysicalOffset(half_log_offset), Blocking::Allowed)
             .ok()??;
         let half = MessageView::parse(half).ok()?;
         (half.topic() == TRANS_HALF_TOPIC)
@@ -295,7 +295,8 @@ impl JournalLog for StoreLog {
 
     fn record_ranges(&self, from: i64, limit: ReadLimit) -> Result<Vec<Range<i64>>, StoreError> {
         let dispatched = self.store.dispatcher().position().get();
-        let mut ranges = self.ranges_from_queue(from..i64::MAX, usize::MAX)?;
+        let max_count = usize::MAX;
+        let mut ranges = self.ranges_from_queue(from..i64::MAX, max_count)?;
         ranges.reverse();
         // The consume queue lists only dispatched records. Scan the rest of the log for the others.
         if limit == ReadLimit::End {
@@ -312,7 +313,8 @@ impl JournalLog for StoreLog {
     }
 
     fn last_below(&self, below: i64) -> Result<Option<Range<i64>>, StoreError> {
-        Ok(self.ranges_from_queue(0..below, 1)?.pop())
+        let max_count = 1;
+        Ok(self.ranges_from_queue(0..below, max_count)?.pop())
     }
 
     fn lost_tail(&self) -> Option<Range<i64>> {

@@ -20,7 +20,7 @@ use super::{Journal, JournalLog, Origin, ReadLimit};
 pub(crate) enum Content {
     Journal(Bytes),
     Damaged,
-    /// A message: `(topic, test id, origin)`. Only the copy of a waiting message has an origin.
+    /// A message: `(topic, number in the test, origin)`. Only the copy of a waiting message has an origin.
     Message(&'static str, u32, Option<Origin>),
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct Entry {
 #[derive(Debug, Default)]
 pub(crate) struct MemoryLogState {
     pub(crate) entries: Vec<Entry>,
-    /// The number of entries that count as replicated. `None`: all of them.
+    /// The number of confirmed entries. `None` means all of them.
     pub(crate) confirmed: Option<usize>,
     /// Appends fail when the log has this length.
     pub(crate) max_entries: usize,
@@ -61,7 +61,7 @@ impl MemoryLogState {
 pub(crate) struct MemoryLog(pub(crate) Rc<RefCell<MemoryLogState>>);
 
 impl MemoryLog {
-    /// Opens the journal as a starting broker does, with empty metadata tables. All entries then count as replicated.
+    /// Opens the journal as a starting broker does, with empty metadata tables. All entries then count as confirmed.
     pub(crate) fn open_journal(&self) -> Journal<Self> {
         self.0.borrow_mut().confirmed = None;
         Journal::open(
@@ -156,8 +156,9 @@ impl JournalLog for MemoryLog {
     ) -> Result<(), StoreError> {
         for entry in &self.0.borrow().entries[range.start as usize..range.end as usize] {
             if let Content::Message(topic, _, Some(origin)) = entry.content {
+                let queue_offset = 0;
                 origin
-                    .implied_change(topic, 0)
+                    .implied_change(topic, queue_offset)
                     .into_iter()
                     .for_each(&mut *visit);
             }

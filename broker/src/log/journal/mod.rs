@@ -54,7 +54,8 @@ pub(crate) struct Journal<L> {
     gap: watch::Sender<Option<Gap>>,
 }
 
-/// `Log` is the normal state, and the only one in which new records are applied one by one.
+/// Where the tables come from. `Log` is the normal state, and the only one in which new records are applied one by
+/// one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum TableSource {
     /// From files, or from a master without a journal. Records are ignored until a snapshot is loaded or written.
@@ -137,8 +138,8 @@ impl<L: JournalLog> Journal<L> {
         &self.tables
     }
 
-    /// The lock's holder may be blocked on disk I/O. So after a short try the wait moves into `may_block`, where it
-    /// holds up no other task.
+    /// The lock's holder may be blocked on disk I/O. So if the lock is not free soon, this waits for it inside
+    /// `may_block`, which holds up no other task.
     fn lock(&self) -> MutexGuard<'_, State, { rank::JOURNAL }> {
         let guard = self
             .state
@@ -220,7 +221,7 @@ impl<L: JournalLog> Journal<L> {
         change: Change,
         range: &Range<i64>,
     ) -> Result<(), StoreError> {
-        let deleted = match &change {
+        let messages_to_delete = match &change {
             Change::TopicDeleted(_, topic) => Some((topic.clone(), range.end)),
             Change::MessagesDeleted { topic, below } => Some((topic.clone(), *below)),
             _ => None,
@@ -249,7 +250,7 @@ impl<L: JournalLog> Journal<L> {
             self.log
                 .set_low_watermark(&topic, tables.low_watermarks.log_offset(&topic))?;
         }
-        deleted.map_or(Ok(()), |(topic, below)| {
+        messages_to_delete.map_or(Ok(()), |(topic, below)| {
             self.log.delete_messages(&topic, below)
         })
     }

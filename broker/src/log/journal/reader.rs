@@ -33,12 +33,12 @@ impl<L: JournalLog> Journal<L> {
         let end = self.log.last_below(i64::MAX)?.map_or(0, |last| last.end);
         let last_readable = self.last_header_below(end)?;
         let snapshot_start = last_readable
-            .map(|(_, head)| head.snapshot)
+            .map(|(_, header)| header.snapshot)
             .filter(|start| *start >= self.log.start().max(0));
-        let from = snapshot_start
-            .or(last_readable.map(|(at, _)| at))
+        let replay_start = snapshot_start
+            .or(last_readable.map(|(offset, _)| offset))
             .unwrap_or(0);
-        let (tables, mut loaded) = self.replay(from..end)?;
+        let (tables, mut loaded) = self.replay(replay_start..end)?;
         // Recovery may have truncated a damaged journal record at the end of the log. That is a gap too, unless new
         // journal records have since been written from that offset on.
         let lost_tail = self
@@ -66,9 +66,9 @@ impl<L: JournalLog> Journal<L> {
     ) -> Result<Option<(i64, RecordHeader)>, StoreError> {
         while let Some(record_range) = self.log.last_below(below)? {
             if let RecordBody::Intact(body) = self.log.body(&record_range)?
-                && let Some((head, _)) = RecordHeader::decode(&body)
+                && let Some((header, _)) = RecordHeader::decode(&body)
             {
-                return Ok(Some((record_range.start, head)));
+                return Ok(Some((record_range.start, header)));
             }
             below = record_range.start;
         }
@@ -142,9 +142,9 @@ impl<L: JournalLog> Journal<L> {
             RecordBody::Damaged => Err(GapCause::Damaged),
             RecordBody::Intact(body) => Record::decode(&body).ok_or(GapCause::LaterRelease),
         };
-        let last = state.last_record.replace(record_range.clone());
+        let previous = state.last_record.replace(record_range.clone());
         gaps.extend(match &record {
-            Ok(record) => last.and_then(|last| record.header.gap_after(last.start)),
+            Ok(record) => previous.and_then(|range| record.header.gap_after(range.start)),
             Err(cause) => Some(Gap::of_record(record_range, *cause)),
         });
         Ok(record.ok())
@@ -160,7 +160,7 @@ impl<L: JournalLog> Journal<L> {
     }
 
     /// Reads the records after the last one that was read. Tables that come from the log are updated change by change.
-    /// Tables that are imported or have gaps wait for the next complete snapshot, which replaces them.
+    /// Tables that are `External` or have gaps wait for the next complete snapshot, which replaces them.
     pub(super) fn apply_new_records(
         &self,
         state: &mut State,
@@ -198,9 +198,8 @@ impl<L: JournalLog> Journal<L> {
                 // Skip a snapshot whose start is not in this log: a new slave may have begun to copy in the middle of
                 // it.
                 (_, TableSource::External) if header.snapshot < self.log.start() => continue,
-                // Load the snapshot that ends here. Either the tables were waiting for one, or it ends with
-                // `ReplacingSnapshotEnd`. That kind has content from outside the journal, such as imported files, which
-                // even up-to-date tables lack.
+                // Load the snapshot that ends here. Tables that are not up to date load any snapshot. Up-to-date tables
+                // load only a replacing snapshot, which has content from outside the journal, such as imported files.
                 (RecordKind::SnapshotEnd | RecordKind::ReplacingSnapshotEnd, _) => {
                     let (tables, loaded) = self.replay(header.snapshot..record_range.end)?;
                     if loaded.gaps.is_empty() {

@@ -32,13 +32,14 @@ impl Journal<StoreLog> {
                 .as_ref()
                 .is_none_or(|snapshot| snapshot.is_empty() || gap.at < snapshot.end)
         };
-        // The tables already hold what was readable from the newest snapshot on.
+        // The tables already hold what was readable from the newest snapshot on. If that snapshot has a gap, try to
+        // rebuild them from the older one.
         let is_snapshot_incomplete =
             gaps.iter().any(is_in_snapshot) && !self.load_older_snapshot(state)?;
         // Without any snapshot, replay all that is left of the log.
         if state.snapshot.is_none() {
-            self.tables
-                .replace(&self.replay(self.log.start().max(0)..self.log.end())?.0);
+            let (replayed_tables, _) = self.replay(self.log.start().max(0)..self.log.end())?;
+            self.tables.replace(&replayed_tables);
         }
         self.apply_low_watermarks(&self.tables)?;
         // Recover the progress of waiting messages from their copies, so that nothing is delivered twice. A complete
@@ -95,18 +96,18 @@ impl Journal<StoreLog> {
         // with `ReplacingSnapshotEnd` holds imported tables, which are in no earlier record.
         let adds_nothing_new = self
             .last_header_below(newest.end)?
-            .is_some_and(|(_, end)| end.kind == RecordKind::SnapshotEnd);
+            .is_some_and(|(_, header)| header.kind == RecordKind::SnapshotEnd);
         // Each record's header has the start offset of the snapshot on which the record builds.
         let older_start = self
             .last_header_below(newest.start)?
-            .map(|(_, head)| head.snapshot);
+            .map(|(_, header)| header.snapshot);
         let Some(older_start) =
             older_start.filter(|older| adds_nothing_new && *older >= self.log.start().max(0))
         else {
             return Ok(false);
         };
-        let (tables, loaded) = self.replay(older_start..state.read_to())?;
-        let is_intact = loaded.gaps.iter().all(|gap| gap.at >= newest.start);
+        let (tables, replayed_state) = self.replay(older_start..state.read_to())?;
+        let is_intact = replayed_state.gaps.iter().all(|gap| gap.at >= newest.start);
         if is_intact {
             self.tables.replace(&tables);
         }
@@ -132,9 +133,9 @@ fn describe_gap(gap: &Gap, unverified: Option<&Record>) -> String {
         return format!("{gap}. {UNKNOWN_CONTENT}");
     };
     let subjects: BTreeSet<String> = record.changes.iter().map(describe_change).collect();
-    let more = subjects.len().saturating_sub(MAX_LISTED_ITEMS);
+    let omitted = subjects.len().saturating_sub(MAX_LISTED_ITEMS);
     let mut named: Vec<String> = subjects.into_iter().take(MAX_LISTED_ITEMS).collect();
-    named.extend((more > 0).then(|| format!("{more} more")));
+    named.extend((omitted > 0).then(|| format!("{omitted} more")));
     if named.is_empty() {
         return format!("{gap}. It seems to have ended a snapshot");
     }

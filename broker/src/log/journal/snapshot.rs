@@ -152,7 +152,7 @@ impl<L: JournalLog> Writer<'_, L> {
         &mut self,
         mut pause: impl FnMut(&mut Self),
     ) -> Result<(), Refusal> {
-        // The tables were not loaded from the journal, so the log has no snapshot yet. The first one is written without
+        // If the tables were not loaded from the journal, the log has no snapshot yet. The first one is written without
         // pauses.
         if self.state.source != TableSource::Log {
             return self.ensure_initial_snapshot();
@@ -212,21 +212,24 @@ impl<L: JournalLog> Writer<'_, L> {
     ) -> Result<Option<i64>, Refusal> {
         let mut batch = Vec::new();
         let mut cost = 0;
-        let mut first = None;
+        let mut first_offset = None;
+        let should_apply = false;
         for item in items {
             cost += item.iter().map(cost_of).sum::<usize>();
             batch.extend(item);
             if cost >= self.max_queues_per_change() * CHANGES_PER_BATCH {
-                first = first.or(self.append_changes(
+                first_offset = first_offset.or(self.append_changes(
                     RecordKind::SnapshotPart,
                     batch.drain(..),
-                    false,
+                    should_apply,
                 )?);
                 cost = 0;
                 between_batches(self)?;
             }
         }
-        Ok(first.or(self.append_changes(RecordKind::SnapshotPart, batch.into_iter(), false)?))
+        let last_batch_offset =
+            self.append_changes(RecordKind::SnapshotPart, batch.into_iter(), should_apply)?;
+        Ok(first_offset.or(last_batch_offset))
     }
 }
 

@@ -11,7 +11,8 @@ use super::{Journal, TableSource};
 /// What the journal needs from the commit log's retention: to keep the newest snapshot, and to leave room for the next
 /// one.
 pub(crate) struct RetentionNeeds {
-    /// The commit log range of the newest snapshot. `None` if there is none, or if the tables have an external source.
+    /// The commit log range of the newest snapshot. `None` if there is none, or if the tables come from files or from a
+    /// master without a journal (`TableSource::External`).
     pub(crate) snapshot: Option<Range<i64>>,
     /// Upper bound for the size of the next snapshot, in bytes.
     pub(crate) next_snapshot_len: Option<i64>,
@@ -23,6 +24,7 @@ pub(crate) enum Activity<'j, L> {
     Busy,
     Leading(Writer<'j, L>),
     Following {
+        /// The log offset at which the last journal record that was read ends.
         read_to: i64,
         is_from_log: bool,
     },
@@ -58,8 +60,8 @@ impl<L: JournalLog> Journal<L> {
         }
     }
 
-    /// On a slave: applies new journal records. If the tables were built from the journal, also marks the exports as
-    /// covered, so that the next start does not import them.
+    /// On a slave: applies new journal records. If the tables were built from the journal, also records that the
+    /// journal has all data of the exports, so that the next start does not import them.
     pub(crate) fn catch_up_and_mark_exports(&self) -> Result<(), Refusal> {
         self.catch_up()?;
         // Hold the lock, so that the tables are not replaced from an external source in between.

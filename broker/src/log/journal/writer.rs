@@ -13,7 +13,7 @@ use crate::state::{Change, EndedTransactions, FinishedTimers, Tables, offset_cha
 
 use super::{Journal, JournalLog, State, TableSource};
 
-/// Progress that is in the tables, but in no record yet.
+/// Progress of waiting messages that is in the tables, but in no record yet.
 #[derive(Debug, Default)]
 pub(super) struct BufferedProgress {
     /// The next queue offset to deliver, by delay level.
@@ -65,6 +65,7 @@ impl<L: JournalLog> Writer<'_, L> {
         self.state.read_to()
     }
 
+    /// The end of the last record that changed a queue lock.
     pub(crate) fn locks_end(&self) -> i64 {
         self.state.locks_end
     }
@@ -80,7 +81,8 @@ impl<L: JournalLog> Writer<'_, L> {
             self.ensure_initial_snapshot()?;
         }
         let end_before = self.end();
-        match self.append_changes(RecordKind::Changes, changes, true) {
+        let should_apply = true;
+        match self.append_changes(RecordKind::Changes, changes, should_apply) {
             Err(refusal) if self.end() > end_before => Err(refusal.partly_applied()),
             written => written.map(drop),
         }
@@ -103,11 +105,12 @@ impl<L: JournalLog> Writer<'_, L> {
         self.journal.log.mark_exports_covered()
     }
 
-    /// Call this before appending copies. Ensures that a recent, open `CopiesFollow` marker precedes them.
+    /// Call this before appending copies of waiting messages. Ensures that a recent `CopiesFollow` marker precedes
+    /// them, and that it is still *open*: no `CopiesRecorded` has followed it.
     pub(crate) fn before_copies(&mut self) -> Result<(), Refusal> {
         self.ensure_initial_snapshot()?;
         // An open marker covers these copies only if it is recent, because a new master scans just `copy_scan_len`
-        // bytes after it. A failed append may have left an old one open.
+        // bytes after it. A failed append may have left an old marker open.
         let log = &self.journal.log;
         if self
             .state
@@ -145,9 +148,10 @@ impl<L: JournalLog> Writer<'_, L> {
         let changes = commits
             .iter()
             .flat_map(|(group, topic, queues)| offset_changes(group, topic, queues, max_queues));
-        // Do not apply the changes: the table has these offsets already, or newer ones.
+        // The tables have this progress and these offsets already, or newer offsets.
+        let should_apply = false;
         if let Err(refusal) =
-            self.append_changes(RecordKind::Changes, changes.chain(progress), false)
+            self.append_changes(RecordKind::Changes, changes.chain(progress), should_apply)
         {
             offsets.requeue_unwritten(commits);
             return Err(refusal);
@@ -236,11 +240,11 @@ impl<L: JournalLog> Writer<'_, L> {
         deleted_topic: Option<&str>,
     ) -> Result<Range<i64>, Refusal> {
         // The header points to the newest snapshot and to the previous record; -1 stands for none.
-        let start = |range: &Option<Range<i64>>| range.as_ref().map_or(-1, |range| range.start);
+        let start_of = |range: &Option<Range<i64>>| range.as_ref().map_or(-1, |range| range.start);
         let header = RecordHeader {
             kind,
-            snapshot: ended_snapshot.unwrap_or(start(&self.state.snapshot)),
-            previous: start(&self.state.last_record),
+            snapshot: ended_snapshot.unwrap_or(start_of(&self.state.snapshot)),
+            previous: start_of(&self.state.last_record),
         };
         let record_range = self
             .journal

@@ -97,12 +97,13 @@ pub(crate) fn append_refusal(store: &Store, config: &BrokerConfig, error: &Appen
     }
 }
 
-/// Reads a range within one log file, even if it is not flushed or replicated yet. `None` if the log does not have it.
-/// May block on disk I/O.
+/// Reads a range within one log file, even if it is not flushed or replicated yet. `None` if the log does not have that
+/// range. May block on disk I/O.
 pub(crate) fn read_bytes(store: &Store, range: Range<i64>) -> Result<Option<Bytes>, StoreError> {
     let at = PhysicalOffset(range.start);
     let len = (range.end - range.start) as usize;
-    Ok(match store.log().read(at, len, true)? {
+    let may_wait = true;
+    Ok(match store.log().read(at, len, may_wait)? {
         LogRead::Found(bytes) => Some(bytes),
         LogRead::WouldWait | LogRead::Absent => None,
     })
@@ -157,8 +158,8 @@ pub(crate) fn append(
     let log = store.log_store();
     let mut outcomes = Vec::with_capacity(messages.len());
     if let Appended::Waiting(_) = log.append_as(author, messages, &mut outcomes) {
-        let rest = messages.get(outcomes.len()..).unwrap_or_default();
-        may_block(|| log.append_blocking_as(author, rest, &mut outcomes));
+        let not_appended = messages.get(outcomes.len()..).unwrap_or_default();
+        may_block(|| log.append_blocking_as(author, not_appended, &mut outcomes));
     }
     outcomes
 }
@@ -192,7 +193,7 @@ pub(crate) fn append_and_dispatch(
 pub(crate) fn with_properties(old: Properties<'_>, overrides: &[(&str, &str)]) -> PropertiesBuf {
     let mut properties = PropertiesBuf::new();
     for (name, value) in old.iter() {
-        if overrides.iter().all(|(new, _)| *new != name) {
+        if overrides.iter().all(|(overridden, _)| *overridden != name) {
             properties.push(name, value);
         }
     }
@@ -249,7 +250,7 @@ pub(crate) fn log_offset(
     match local_log_offset(store, topic, queue_id, offset)? {
         None => Ok(archived_message(store, topic, queue_id, offset)?
             .map(|message| message.physical_offset())),
-        at => Ok(at),
+        local => Ok(local),
     }
 }
 

@@ -53,7 +53,7 @@ pub(crate) fn room_for_properties(store: &Store, body: &[u8]) -> usize {
 }
 
 /// Drops `DROPPABLE_PROPERTIES` one by one until `fits` accepts the encoded length of the rest, or none is left to
-/// drop. Otherwise a failed message that is too large for a dead letter would block its queue for ever.
+/// drop. Without this, a failed message that is too large for a dead letter would block its queue for ever.
 pub(crate) fn shrink_to_fit(
     properties: Properties<'_>,
     fits: impl Fn(usize) -> bool,

@@ -33,8 +33,8 @@ pub(super) struct AddressHistory {
 }
 
 impl Slaves {
-    /// Adds a slave to which the log is sent from `start_offset` on. A RocketMQ 4.9.8 slave has no `member`, and only
-    /// such a slave's reported log end (`slave_end`) is used.
+    /// Adds a slave to which the log is sent from `start_offset` on. `member` is `None` for a RocketMQ 4.9.8 slave.
+    /// `slave_end` is the log end that the slave has reported, and is used only for such a slave.
     pub(crate) fn add(
         &self,
         peer: SocketAddr,
@@ -120,9 +120,10 @@ impl Slaves {
             }
             None => state.rocketmq_acknowledged = state.rocketmq_acknowledged.max(end),
         }
-        let replicated = state.take_replicated();
+        let finished_sends = state.take_replicated();
         drop(state);
-        replicated.notify(true);
+        let is_replicated = true;
+        finished_sends.notify(is_replicated);
         true
     }
 
@@ -184,28 +185,32 @@ impl State {
 mod tests {
     use super::*;
 
-    fn peer(last: u8) -> SocketAddr {
-        SocketAddr::from(([10, 0, 0, last], 5))
+    fn peer(host: u8) -> SocketAddr {
+        SocketAddr::from(([10, 0, 0, host], 5))
     }
 
     #[test]
     fn slaves_have_numbers_of_their_own_and_one_that_comes_again_replaces_itself() {
         let slaves = Slaves::default();
-        let begin = |last, broker_id, store_id| {
+        let connect = |host, broker_id, store_id| {
             let member = Member {
                 broker_id,
                 store_id,
             };
-            slaves.add(peer(last), Some(member), 0, 0)
+            slaves.add(peer(host), Some(member), 0, 0)
         };
-        assert_eq!(begin(1, 1, 7), Ok(()));
-        assert_eq!(begin(2, 1, 8), Err(AddSlaveError::SameId(1)));
-        assert_eq!(begin(3, 1, 7), Ok(()));
-        assert!(!slaves.remove(peer(1)), "its first connection");
-        for last in 4..=u8::try_from(MAX_SLAVES).unwrap() + 2 {
-            assert_eq!(begin(last, last.into(), 7), Ok(()));
+        assert_eq!(connect(1, 1, 7), Ok(()));
+        assert_eq!(connect(2, 1, 8), Err(AddSlaveError::SameId(1)));
+        assert_eq!(connect(3, 1, 7), Ok(()));
+        assert!(
+            !slaves.remove(peer(1)),
+            "the connection from host 3 has replaced this one"
+        );
+        // One slave is connected. Add more until there are `MAX_SLAVES`.
+        for host in 4..=u8::try_from(MAX_SLAVES).unwrap() + 2 {
+            assert_eq!(connect(host, host.into(), 7), Ok(()));
         }
-        assert_eq!(begin(100, 100, 7), Err(AddSlaveError::TooMany));
+        assert_eq!(connect(100, 100, 7), Err(AddSlaveError::TooMany));
     }
 
     #[test]

@@ -65,12 +65,12 @@ mod tests {
         let mut flow = Flow::default();
         let at = |ms| flow.window_start + Duration::from_millis(ms);
         let early = at(400);
-        let next = at(1000);
+        let after_one_second = at(1000);
         let late = at(5000);
         flow.add(500, early);
         assert_eq!(flow.rate(early), 0, "the second is not over");
-        flow.add(70, next);
-        assert_eq!(flow.rate(next), 500);
+        flow.add(70, after_one_second);
+        assert_eq!(flow.rate(after_one_second), 500);
         assert_eq!(flow.rate(late), 0, "nothing came for seconds");
     }
 }

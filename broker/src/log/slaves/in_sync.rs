@@ -134,8 +134,9 @@ impl InSync {
         if let Some(slave) = self.slaves.get_mut(index) {
             slave.end = end;
             slave.last_ack_time = inputs.time;
-            if end >= slave.catch_up_target.0 {
-                slave.last_caught_up = slave.last_caught_up.max(Some(slave.catch_up_target.1));
+            let (sampled_end, sampled_time) = slave.catch_up_target;
+            if end >= sampled_end {
+                slave.last_caught_up = slave.last_caught_up.max(Some(sampled_time));
                 slave.catch_up_target = (inputs.end, inputs.time);
             }
             if end >= inputs.end {
@@ -209,9 +210,9 @@ impl InSync {
     pub(crate) fn propose(&mut self, min_in_sync: usize) -> Option<(i64, BTreeSet<i64>)> {
         // Add a new slave only if it has all confirmed messages, since any member may be elected.
         let may_be_member = |slave: &&SlaveProgress| {
-            let is_in =
+            let is_listed_in =
                 |committed: &CommittedSet| committed.slaves.contains(&slave.member.broker_id);
-            slave.end >= self.confirmed || self.committed.as_ref().is_some_and(is_in)
+            slave.end >= self.confirmed || self.committed.as_ref().is_some_and(is_listed_in)
         };
         let desired = self.slaves.iter().filter(|slave| slave.is_eligible);
         let desired = desired.filter(may_be_member);
@@ -221,12 +222,12 @@ impl InSync {
         // shutting down. It does so only if the set has a slave to spare (`min_in_sync` counts the master). Otherwise
         // sends would wait for an absent slave, although a slave outside the set may be ready to replace it.
         if !self.is_connect_grace_over && committed.slaves.len() >= min_in_sync {
-            let leaves = |id: &&i64| {
+            let is_leaving = |id: &&i64| {
                 self.slaves
                     .iter()
                     .any(|slave| slave.is_leaving && slave.member.broker_id == **id)
             };
-            desired.extend(committed.slaves.iter().filter(|id| !leaves(id)));
+            desired.extend(committed.slaves.iter().filter(|id| !is_leaving(id)));
         }
         // Remove nobody if too few brokers would remain, counting the master. Nothing is acknowledged then, so the
         // absent slaves still have every acknowledged message, and can be elected if this master is lost.
@@ -324,8 +325,8 @@ impl InSync {
         // If all disks stall together, the slaves exceed the lag limit and recover at slightly different times, and
         // none should be removed for that. So record a common stall as soon as too many slaves come near the limit, and
         // keep responsive members in the set until `max_lag` after the stall.
-        let are_far_from_limit = |slave: &&SlaveProgress| lags_at_most(slave, almost_max_lag);
-        if self.slaves.iter().filter(are_far_from_limit).count() + 1 < inputs.min_in_sync {
+        let is_far_from_limit = |slave: &&SlaveProgress| lags_at_most(slave, almost_max_lag);
+        if self.slaves.iter().filter(is_far_from_limit).count() + 1 < inputs.min_in_sync {
             self.last_common_stall = Some(inputs.time);
         }
         let had_recent_stall = self
@@ -410,7 +411,8 @@ mod tests {
     const A: Member = member(1);
     const B: Member = member(2);
 
-    /// After so many ms, with the master's log that long. Slaves may lag 800 ms, and begin to count at 100 ms.
+    /// The inputs at time `ms`, when the master's log ends at `end`. A slave may lag by 800 ms, and starts to count at
+    /// a lag of 100 ms.
     fn at(ms: u64, end: i64) -> SyncInputs {
         SyncInputs {
             end,
@@ -439,9 +441,9 @@ mod tests {
         set.record_ack(B, 70, &at(30, 70));
         assert_eq!((set.replicated_offset(1), members(&set)), (50, vec![1, 2]));
         set.record_ack(A, 65, &at(40, 70));
-        assert_eq!(set.replicated_offset(1), 65, "the slower one decides");
+        assert_eq!(set.replicated_offset(1), 65, "the slower slave decides");
         set.record_ack(A, 60, &at(50, 70));
-        assert_eq!(set.replicated_offset(1), 65, "it never goes back");
+        assert_eq!(set.replicated_offset(1), 65, "the offset never decreases");
         assert_eq!(members(&set), [2], "A has lost the end of its log");
     }
 
@@ -491,9 +493,9 @@ mod tests {
         let mut late = InSync::default();
         late.resume(40, &at(0, 50));
         late.update(&at(801, 50));
-        assert_eq!(late.confirmed_limit(1), None, "none came");
+        assert_eq!(late.confirmed_limit(1), None, "no slave came in time");
         set.record_ack(A, 45, &at(800, 50));
-        assert_eq!(set.confirmed_limit(1), Some(40), "it lacks some");
+        assert_eq!(set.confirmed_limit(1), Some(40), "A has not caught up yet");
         set.record_ack(A, 50, &at(800, 50));
         assert_eq!(set.confirmed_limit(1), Some(50));
     }
@@ -510,9 +512,13 @@ mod tests {
         assert_eq!(
             (set.confirmed_limit(1), set.replicated_offset(1)),
             (Some(50), 0),
-            "1 has not come yet"
+            "slave 1 has not connected yet"
         );
-        assert_eq!(set.propose(1), Some((4, ids(&[1]))), "it has time to come");
+        assert_eq!(
+            set.propose(1),
+            Some((4, ids(&[1]))),
+            "slave 1 still has time to connect"
+        );
         set.record_ack(A, 60, &at(20, 60));
         set.record_ack(B, 60, &at(30, 60));
         assert_eq!((set.confirmed_limit(1), members(&set)), (Some(60), vec![1]));
@@ -534,7 +540,11 @@ mod tests {
         set.update(&at(2_020, 70));
         assert_eq!((set.confirmed_limit(1), set.is_alone()), (None, true));
         set.apply_committed(5, ids(&[1]));
-        assert_eq!(set.propose(1), Some((6, ids(&[]))), "an old answer");
+        assert_eq!(
+            set.propose(1),
+            Some((6, ids(&[]))),
+            "an outdated version is ignored"
+        );
     }
 
     #[test]
@@ -571,7 +581,11 @@ mod tests {
         set.record_ack(A, 50, &at(1_000, 50));
         set.record_ack(B, 60, &at(1_010, 60));
         assert_eq!(set.propose(2), Some((1, [2].into())));
-        assert_eq!(set.replicated_offset(2), 50, "it may still be elected");
+        assert_eq!(
+            set.replicated_offset(2),
+            50,
+            "the slow slave may still be elected"
+        );
         set.apply_committed(2, [2].into());
         set.update(&at(1_020, 60));
         assert_eq!(set.replicated_offset(2), 60);
@@ -610,26 +624,26 @@ mod tests {
 
     #[test]
     fn nothing_is_confirmed_while_too_few_are_in_sync() {
-        let two = |ms, end| SyncInputs {
+        let needing_two_at = |ms, end| SyncInputs {
             min_in_sync: 2,
             ..at(ms, end)
         };
         let mut set = InSync::default();
         set.confirm(100);
-        set.update(&two(0, 100));
+        set.update(&needing_two_at(0, 100));
         assert_eq!(set.confirmed_limit(2), Some(100));
-        set.update(&two(10, 200));
+        set.update(&needing_two_at(10, 200));
         assert_eq!(
             (set.confirmed_limit(2), set.replicated_offset(2)),
             (Some(100), 0)
         );
-        set.record_ack(A, 200, &two(20, 200));
+        set.record_ack(A, 200, &needing_two_at(20, 200));
         assert_eq!(
             (set.confirmed_limit(2), set.replicated_offset(2)),
             (Some(200), 200)
         );
         assert_eq!(set.replicated_offset(3), 0);
-        set.update(&two(900, 300));
+        set.update(&needing_two_at(900, 300));
         assert_eq!(
             (set.confirmed_limit(2), set.replicated_offset(2)),
             (Some(200), 0)

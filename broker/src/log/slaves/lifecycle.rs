@@ -43,12 +43,9 @@ impl Slaves {
         // Make each connection announce the step-down, which ends its slave's lease, and leave a fresh token for the
         // next term. Then wait briefly for the mini-MQ slaves to disconnect.
         std::mem::take(&mut *self.step_down_token.lock()).cancel();
+        let is_minimq_slave = |(_, slave): &(_, Slave)| slave.member.is_some();
         let started = Instant::now();
-        while started.elapsed() < STEP_DOWN_TIMEOUT
-            && self
-                .connected()
-                .iter()
-                .any(|(_, slave)| slave.member.is_some())
+        while started.elapsed() < STEP_DOWN_TIMEOUT && self.connected().iter().any(is_minimq_slave)
         {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }

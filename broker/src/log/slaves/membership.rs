@@ -1,6 +1,6 @@
 //! Reads and changes the in-sync set, with the leases and the confirmed offset that depend on it.
 //!
-//! If the name servers elect the master, it cannot change the in-sync set by itself: it sends them its `proposal`, and
+//! An elected master cannot change the in-sync set by itself. It sends its `proposal` to the name servers, and
 //! `apply_committed` applies their decision.
 
 use std::collections::BTreeSet;
@@ -41,14 +41,16 @@ impl Slaves {
         let mut state = self.state.lock();
         let sends_waited_for_in_sync_slaves = state.gate.decides_send_completion();
         change(&mut state);
-        state.gate.update(None);
-        let replicated = state.take_replicated();
+        let new_ack = None;
+        state.gate.update(new_ack);
+        let replicated_sends = state.take_replicated();
         // If the last slave has gone, nothing can complete the remaining sends, so they fail at once.
         let lost_last_slave = sends_waited_for_in_sync_slaves
             && !state.gate.decides_send_completion()
             && !state.has_rocketmq_slave();
         drop(state);
-        replicated.notify(true);
+        let is_replicated = true;
+        replicated_sends.notify(is_replicated);
         if lost_last_slave {
             self.fail_waiting();
         }
@@ -88,6 +90,7 @@ impl Slaves {
         self.state.lock().gate.lease_left().unwrap_or(Duration::MAX)
     }
 
+    /// Whether this master needs a slave, but has no running lease from any.
     pub(crate) fn is_isolated(&self) -> bool {
         self.state.lock().gate.is_isolated()
     }

@@ -56,6 +56,7 @@ struct State {
     addresses: HashMap<IpAddr, AddressHistory>,
     /// The highest offset that any RocketMQ 4.9.8 slave has acknowledged.
     rocketmq_acknowledged: i64,
+    /// The in-sync set, and the limits that it puts on reads and writes.
     gate: ReplicationGate,
     waiting: WaitingSends,
     /// When the task `expire` next looks for sends that have timed out. This stays set even if the waiting sends finish

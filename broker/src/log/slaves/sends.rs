@@ -35,24 +35,26 @@ impl Slaves {
     /// Fails waiting sends at their deadlines. Never returns.
     pub(crate) async fn expire(&self) {
         loop {
-            let first = self.state.lock().next_expiry;
-            let Some(first) = first else {
+            let deadline = self.state.lock().next_expiry;
+            let Some(deadline) = deadline else {
                 self.deadline_changed.notified().await;
                 continue;
             };
             tokio::select! {
                 biased;
-                () = tokio::time::sleep_until(first) => {}
+                () = tokio::time::sleep_until(deadline) => {}
                 () = self.deadline_changed.notified() => continue,
             }
-            let late = self.state.lock().take_expired();
-            late.notify(false);
+            let expired = self.state.lock().take_expired();
+            let is_replicated = false;
+            expired.notify(is_replicated);
         }
     }
 
     pub(super) fn fail_waiting(&self) {
-        let left = self.state.lock().waiting.take_all();
-        left.notify(false);
+        let failed = self.state.lock().waiting.take_all();
+        let is_replicated = false;
+        failed.notify(is_replicated);
     }
 }
 
@@ -66,9 +68,9 @@ impl State {
     }
 
     fn take_expired(&mut self) -> FinishedSends {
-        let late = self.waiting.take_expired(Instant::now());
+        let expired = self.waiting.take_expired(Instant::now());
         self.next_expiry = self.waiting.first_deadline();
-        late
+        expired
     }
 
     pub(super) fn take_replicated(&mut self) -> FinishedSends {
@@ -87,46 +89,62 @@ mod tests {
     use super::*;
 
     const FAR: Duration = Duration::from_secs(3600);
+    const WAITING: usize = 0;
+    const REPLICATED: usize = 1;
+    const FAILED: usize = 100;
 
     fn peer(last: u8) -> SocketAddr {
         SocketAddr::from(([10, 0, 0, last], 5))
     }
 
-    fn note(slaves: &Slaves, end: i64, limit: Duration) -> Arc<AtomicUsize> {
-        let heard = Arc::new(AtomicUsize::new(0));
-        let note = heard.clone();
-        let waiter =
-            move |in_time| _ = note.fetch_add(if in_time { 1 } else { 100 }, Ordering::SeqCst);
+    /// Lets a send wait. The returned counter starts at `WAITING`, and each call of the waiter adds its outcome.
+    fn start_send(slaves: &Slaves, end: i64, limit: Duration) -> Arc<AtomicUsize> {
+        let outcome = Arc::new(AtomicUsize::new(WAITING));
+        let counter = outcome.clone();
+        let waiter = move |in_time| {
+            _ = counter.fetch_add(if in_time { REPLICATED } else { FAILED }, Ordering::SeqCst)
+        };
         slaves.wait(end, Instant::now() + limit, Box::new(waiter));
-        heard
+        outcome
     }
 
     #[test]
     fn a_send_waits_for_the_fastest_slave_and_only_for_what_that_was_sent() {
         let slaves = Slaves::default();
-        assert!(!slaves.can_replicate(10, 1000), "there is none");
+        assert!(!slaves.can_replicate(10, 1000), "there is no slave");
+        // Two RocketMQ slaves connect, whose logs end at 100 and at 50.
         assert_eq!(slaves.add(peer(1), None, 100, 100), Ok(()));
         assert_eq!(slaves.add(peer(2), None, 50, 50), Ok(()));
         assert!(slaves.can_replicate(1099, 1000));
         assert!(!slaves.can_replicate(1100, 1000));
-        let heard = note(&slaves, 150, FAR);
-        let later = note(&slaves, 151, FAR);
-        assert!(!slaves.record_ack(peer(1), 150, 0), "it was not sent that");
-        assert_eq!(heard.load(Ordering::SeqCst), 0);
+        let up_to_150 = start_send(&slaves, 150, FAR);
+        let up_to_151 = start_send(&slaves, 151, FAR);
+        assert!(
+            !slaves.record_ack(peer(1), 150, 0),
+            "slave 1 was not sent the log up to 150"
+        );
+        assert_eq!(up_to_150.load(Ordering::SeqCst), WAITING);
         slaves.record_sent(peer(2), 150);
         assert!(slaves.record_ack(peer(2), 150, 0));
         assert_eq!(
-            (heard.load(Ordering::SeqCst), later.load(Ordering::SeqCst)),
-            (1, 0)
+            (
+                up_to_150.load(Ordering::SeqCst),
+                up_to_151.load(Ordering::SeqCst)
+            ),
+            (REPLICATED, WAITING)
         );
-        assert_eq!(note(&slaves, 150, FAR).load(Ordering::SeqCst), 1, "at once");
+        assert_eq!(
+            start_send(&slaves, 150, FAR).load(Ordering::SeqCst),
+            REPLICATED,
+            "at once"
+        );
     }
 
     #[test]
     fn only_an_earlier_deadline_wakes_the_task_that_fails_late_sends() {
         let slaves = Slaves::default();
         let wakes = |limit| {
-            note(&slaves, 5, limit);
+            start_send(&slaves, 5, limit);
             slaves.fail_waiting();
             futures_util::FutureExt::now_or_never(slaves.deadline_changed.notified()).is_some()
         };
@@ -136,20 +154,20 @@ mod tests {
     #[tokio::test]
     async fn sends_hear_of_their_deadline_in_order_and_once() {
         let slaves = Slaves::default();
-        let first = note(&slaves, 5, Duration::from_millis(20));
-        let second = note(&slaves, 6, FAR);
+        let first = start_send(&slaves, 5, Duration::from_millis(20));
+        let second = start_send(&slaves, 6, FAR);
         tokio::select! {
             biased;
             () = slaves.expire() => {}
             () = async {
-                while first.load(Ordering::SeqCst) == 0 {
+                while first.load(Ordering::SeqCst) == WAITING {
                     tokio::time::sleep(Duration::from_millis(1)).await;
                 }
             } => {}
         }
         assert_eq!(
             (first.load(Ordering::SeqCst), second.load(Ordering::SeqCst)),
-            (100, 0)
+            (FAILED, WAITING)
         );
     }
 }

@@ -34,9 +34,9 @@ pub(crate) fn must_restore(config: &BrokerConfig, store: &Store) -> bool {
             .is_some_and(|epoch_state| !epoch_state.intact)
 }
 
-/// `store` is `None` only in tests.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationGate {
+    /// `None` only in tests.
     store: Option<Arc<Store>>,
     in_sync: InSync,
     /// `None`: this broker is a slave.
@@ -212,7 +212,8 @@ impl ReplicationGate {
             minimq_store::internal::raise_confirmed(&store, limit.unwrap_or(inputs.end));
         }
         let reason = self.refusal_reason();
-        if self.refusing_sends_since.is_some() != reason.is_some() {
+        let was_refusing = self.refusing_sends_since.is_some();
+        if was_refusing != reason.is_some() {
             self.refusing_sends_since = reason.is_some().then(Instant::now);
             let refusal = reason.map(|reason| Refusal {
                 path: self.root.clone(),
@@ -249,9 +250,9 @@ impl ReplicationGate {
         })
     }
 
-    /// Renews the lease from a slave that has acknowledged the frame sent at `time` (ms since this machine booted).
-    pub(crate) fn renew_lease(&mut self, member: Member, time: i64) {
-        let sent = Duration::from_millis(u64::try_from(time).unwrap_or(0));
+    /// Renews the lease from a slave that has acknowledged the frame sent at `sent_ms` (since this machine booted).
+    pub(crate) fn renew_lease(&mut self, member: Member, sent_ms: i64) {
+        let sent = Duration::from_millis(u64::try_from(sent_ms).unwrap_or(0));
         self.leases
             .insert(member.broker_id, sent + usable_lease(self.lease));
     }
@@ -274,7 +275,7 @@ impl ReplicationGate {
         &mut self.in_sync
     }
 
-    /// Whether sends are completed by this gate's `replicated_offset`, which holds if there is a mini-MQ slave to wait
+    /// Whether sends are completed by this gate's `replicated_offset`. They are if there is a mini-MQ slave to wait
     /// for, or if sends need no slave. Otherwise they are completed by the acknowledgements of a RocketMQ slave, which
     /// is never in the in-sync set.
     pub(crate) fn decides_send_completion(&self) -> bool {
@@ -319,15 +320,17 @@ mod tests {
 
     #[test]
     fn an_elected_broker_proposes_nothing_before_it_leads() {
-        let mut set = ReplicationGate::default();
-        set.in_sync().apply_committed(1, [1, 2].into());
-        set.in_sync().update(&SyncInputs {
+        let mut gate = ReplicationGate::default();
+        let (version, slave_ids) = (1, [1, 2]);
+        gate.in_sync().apply_committed(version, slave_ids.into());
+        // Neither slave has connected, and more than `max_lag` has passed.
+        gate.in_sync().update(&SyncInputs {
             end: 0,
             time: Duration::from_secs(6),
             max_lag: Duration::from_secs(3),
             min_in_sync: 1,
         });
-        assert_eq!(set.propose(), None);
-        assert!(!set.in_sync().proposes_change());
+        assert_eq!(gate.propose(), None);
+        assert!(!gate.in_sync().proposes_change());
     }
 }

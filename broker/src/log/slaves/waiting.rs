@@ -50,11 +50,11 @@ impl WaitingSends {
     }
 
     pub(crate) fn take_replicated(&mut self, replicated_offset: i64) -> FinishedSends {
-        if self
+        let none_is_replicated = self
             .0
             .iter()
-            .all(|waiting| waiting.end_offset > replicated_offset)
-        {
+            .all(|waiting| waiting.end_offset > replicated_offset);
+        if none_is_replicated {
             return FinishedSends(VecDeque::new());
         }
         self.take(|waiting| waiting.end_offset <= replicated_offset)

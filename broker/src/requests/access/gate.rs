@@ -39,7 +39,7 @@ pub(crate) fn allowed_send_from(
     let send = UsualSend::read_with_texts(frame, &mut texts)?;
     let ext_fields = send.ext_fields(&texts);
     let fields = || ext_fields.iter().copied();
-    let field = |name: &str| Some(fields().find(|(known, _)| *known == name)?.1);
+    let field = |name: &str| Some(fields().find(|(key, _)| *key == name)?.1);
     let acl_request = Request {
         code: send.code,
         fields,
@@ -53,6 +53,7 @@ pub(crate) fn allowed_send_from(
             rights_in_fields(send.code, field),
         )
         .ok()?;
+    // End the borrow of `send`.
     drop(ext_fields);
     Some(send)
 }

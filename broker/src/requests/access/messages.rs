@@ -68,10 +68,10 @@ pub(super) fn require(
         }
         request::ACK_MESSAGE | request::CHANGE_MESSAGE_INVISIBLETIME => {
             let header: AckMessageRequest<'_> = command.header()?;
-            let names = (header.consumer_group, header.topic);
+            let group_and_topic = (header.consumer_group, header.topic);
             return broker.receives.authorize_handles(
                 rights,
-                names,
+                group_and_topic,
                 header.queue_id,
                 [header.offset],
             );
@@ -92,7 +92,7 @@ pub(super) fn require(
 /// Checks the handles of a batch acknowledgement. A malformed or oversized batch is left to the handler, which refuses
 /// it.
 fn require_batch(broker: &Broker, rights: &Rights, command: &Command) -> Result<(), Refusal> {
-    let mut left = MAX_ACKS_PER_REQUEST;
+    let mut acks_left = MAX_ACKS_PER_REQUEST;
     for ack in BatchAckRequest::from_json(&command.body)
         .unwrap_or_default()
         .acks
@@ -101,8 +101,8 @@ fn require_batch(broker: &Broker, rights: &Rights, command: &Command) -> Result<
             .offsets()
             .into_iter()
             .flatten()
-            .take(left)
-            .inspect(|_| left -= 1);
+            .take(acks_left)
+            .inspect(|_| acks_left -= 1);
         broker.receives.authorize_handles(
             rights,
             (&ack.group, &ack.topic),
@@ -113,9 +113,9 @@ fn require_batch(broker: &Broker, rights: &Rights, command: &Command) -> Result<
     Ok(())
 }
 
-fn message_not_found(log_offset: i64, why: &str) -> Refusal {
+fn message_not_found(log_offset: i64, suffix: &str) -> Refusal {
     Refusal::error(format!(
-        "can not find message by the offset, {log_offset}{why}"
+        "can not find message by the offset, {log_offset}{suffix}"
     ))
 }
 
@@ -137,8 +137,8 @@ fn read_message(
     .ok_or_else(|| message_not_found(log_offset, ""))
 }
 
-/// On a broker that forwards sends, waits briefly for the record, which may not have been replicated from the master
-/// yet.
+/// On a former master that still forwards requests, or on a slave of an elected set, waits briefly for the record,
+/// which may not have been replicated from the master yet.
 fn wait_for_replication(broker: &Broker, log_offset: i64) {
     if broker.forwarding.open_since().is_some()
         || broker.config.get().is_slave() && broker.role.uses_elections()
@@ -170,12 +170,13 @@ fn is_in_its_queue(broker: &Broker, message: &MessageView) -> Result<bool, Refus
     let mut bytes = Vec::new();
     let is_in_memory =
         queue.is_some_and(|queue| queue.read(offset, 1, &mut bytes, Blocking::Refused).is_ok());
-    let entry = match entries(&bytes)
+    // Try the entry in memory first. If it does not match, look it up again, on the disk or in the archive.
+    let log_offset_in_queue = match entries(&bytes)
         .next()
         .filter(|entry| is_in_memory && entry.physical_offset == at)
     {
         Some(entry) => Some(entry.physical_offset),
         None => may_block(|| log_offset(&broker.store, topic, message.queue_id(), offset))?,
     };
-    Ok(entry == Some(at))
+    Ok(log_offset_in_queue == Some(at))
 }

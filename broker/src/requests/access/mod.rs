@@ -35,7 +35,8 @@ pub(crate) fn open(
     config: &BrokerConfig,
     clock: Clock,
 ) -> Result<Option<Arc<AccessControl>>, AclFileError> {
-    prepare_initial_users(config, true)?;
+    let persist = true;
+    prepare_initial_users(config, persist)?;
     let users = config.user_settings().map_err(AclFileError::Wrong)?;
     if !config.broker.acl_enable && users.is_none() {
         if let Some(warning) = open_access_warning(config) {
@@ -60,7 +61,8 @@ pub(crate) fn open(
 /// # Errors
 /// The first error in any file.
 pub(crate) fn check_files(config: &BrokerConfig) -> Result<(), AclFileError> {
-    prepare_initial_users(config, false)?;
+    let persist = false;
+    prepare_initial_users(config, persist)?;
     let users = config.user_settings().map_err(AclFileError::Wrong)?;
     AccessControl::read_kinds(
         acl_settings(config),
@@ -109,14 +111,14 @@ fn prepare_initial_users(config: &BrokerConfig, persist: bool) -> Result<(), Acl
 
 fn acl_settings(config: &BrokerConfig) -> AclSettings {
     let default_file = config.acl_file.clone();
-    let filter_server = config.filter_server_access_key.clone();
+    let filter_server_account = config.filter_server_access_key.clone();
     AclSettings {
         folder: default_file
             .parent()
             .map(|parent| parent.join(EXTRA_ACL_FOLDER)),
         default_file,
         admin_codes: BROKER_ADMIN_CODES.to_vec(),
-        grants: filter_server
+        grants: filter_server_account
             .map(|account| (request::REGISTER_FILTER_SERVER, account))
             .into_iter()
             .collect(),
@@ -131,7 +133,7 @@ fn open_access_warning(config: &BrokerConfig) -> Option<&'static str> {
     )
 }
 
-/// Applies changes of the files until the broker stops.
+/// Reloads the ACL files and the users whenever they change, until the broker stops.
 pub(crate) async fn watch_access(broker: Arc<Broker>) {
     if let Some(control) = broker.access.clone() {
         control

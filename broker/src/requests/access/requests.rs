@@ -89,15 +89,19 @@ pub(crate) fn get_acl_versions(broker: &Arc<Broker>, request: &Command) -> Handl
     let control = require_access_control(broker, response::SYSTEM_ERROR)?;
     let versions = control.versions();
     let digest = control.digest(request.ext.get(ACCESS_KEY).unwrap_or_default());
-    let version = |version: minimq_common::acl::FileVersion| DataVersion {
-        counter: version.version.counter,
-        timestamp: version.version.timestamp,
+    let data_version_of = |file: minimq_common::acl::FileVersion| DataVersion {
+        counter: file.version.counter,
+        timestamp: file.version.timestamp,
     };
-    let first_file_version = versions.first().cloned().map(version).unwrap_or_default();
+    let first_file_version = versions
+        .first()
+        .cloned()
+        .map(data_version_of)
+        .unwrap_or_default();
     let all_versions = AclFileVersions(
         versions
             .into_iter()
-            .map(|file| (file.path.display().to_string(), version(file)))
+            .map(|file| (file.path.display().to_string(), data_version_of(file)))
             .collect(),
     );
     let text = |json: Vec<u8>| String::from_utf8_lossy(&json).into_owned();

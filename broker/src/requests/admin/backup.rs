@@ -62,8 +62,12 @@ fn range_to_copy(broker: &Broker) -> Result<CopyRange, Refusal> {
 /// The *queue list* holds what a restore cannot derive from the log: where each queue begins, and which topics were
 /// deleted.
 fn compressed_queue_list(broker: &Broker, first: i64) -> Result<Vec<u8>, Refusal> {
+    let compression_level = 3;
     CompressionType::Zlib
-        .compress(backup::catalogue(&broker.store, first).as_bytes(), 3)
+        .compress(
+            backup::catalogue(&broker.store, first).as_bytes(),
+            compression_level,
+        )
         .map_err(|error| Refusal::error(error.to_string()))
 }
 
@@ -94,10 +98,10 @@ pub(crate) fn begin(broker: &Arc<Broker>, request: &Command) -> Handled {
 
 /// Tells a standby what to copy, and records how far it has copied.
 pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
-    let not_yet = |why| Refusal::unavailable(RefusalKind::NotMaster, why);
+    let unavailable = |why| Refusal::unavailable(RefusalKind::NotMaster, why);
     // A new master also refuses while its queues may still lack messages.
     if broker.config.get().is_slave() || broker.log.awaits_messages() {
-        return Err(not_yet("this broker is not the master of its set"));
+        return Err(unavailable("this broker is not the master of its set"));
     }
     let report = StandbyReport::from_json(&request.body)
         .map_err(|error| Refusal::error(format!("the body is no report of a standby: {error}")))?;
@@ -108,7 +112,7 @@ pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
         broker.log.standby.record_copy(time);
     }
     let mut range = LogRange::default();
-    // Read the flag before the log's end, because the end is final only once the site is fenced.
+    // Read `is_fenced` before the log's end, because the end is final only once the site is fenced.
     range.is_fenced = broker.log.catch_up.is_fenced();
     if range.is_fenced {
         broker.log.journal.writer()?.write_buffered()?;
@@ -122,7 +126,9 @@ pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
     // A master that is out of touch with its slaves may have been replaced. It must not tell the standby that the copy
     // is complete, since the new master may have more messages.
     if !is_confirmed || !broker.replication.is_in_touch() {
-        return Err(not_yet("the slaves have not confirmed the end of the log"));
+        return Err(unavailable(
+            "the slaves have not confirmed the end of the log",
+        ));
     }
     // With `ASYNC_FLUSH`, a power cut could otherwise make the master lose records that the standby has copied.
     if broker.store.log().flushed_offset().get() < end {
@@ -137,7 +143,10 @@ pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
     // Each deletion of a topic has a higher log offset than the previous one, so this maximum changes with every
     // deletion.
     let deletions = broker.store.queues().deleted_topics().into_iter();
-    range.deletions = deletions.map(|(_, below)| below).max().unwrap_or(0);
+    range.deletions = deletions
+        .map(|(_, log_offset)| log_offset)
+        .max()
+        .unwrap_or(0);
     let users = broker
         .access
         .as_ref()
@@ -168,10 +177,11 @@ pub(crate) fn read_log(broker: &Arc<Broker>, request: &Command) -> Handled {
         broker.log.last_backup_ms.store(now, Ordering::Relaxed);
         return Ok(success(request));
     }
+    let may_wait = true;
     match broker
         .store
         .log()
-        .read(PhysicalOffset(offset), length as usize, true)?
+        .read(PhysicalOffset(offset), length as usize, may_wait)?
     {
         LogRead::Found(bytes) => {
             if request.ext.get(DAMAGED_FIELD).is_some() {

@@ -43,7 +43,8 @@ pub(crate) fn clean_unused_topics(broker: &Arc<Broker>, request: &Command) -> Ha
         );
     } else {
         // This slave's master has no journal, so the master's deletions are not replicated.
-        let in_use: HashSet<String> = broker.topics.entries().1.into_keys().collect();
+        let (_version, topics) = broker.topics.entries();
+        let in_use: HashSet<String> = topics.into_keys().collect();
         let deleted = broker.store.clean_unused_topics(&in_use);
         deleted
             .map_err(|error| Refusal::error(format!("unused queues cannot be deleted: {error}")))?

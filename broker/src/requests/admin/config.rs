@@ -53,21 +53,21 @@ fn derived_keys(broker: &Broker) -> Vec<(&'static str, String)> {
         host.trim_matches(['[', ']']).to_owned()
     };
     let home = || std::env::var("ROCKETMQ_HOME").unwrap_or_default();
-    let mut found = Vec::new();
+    let mut derived = Vec::new();
     if keys.broker_ip1.is_none() {
-        found.push(("brokerIP1", host(&broker.identity.address)));
+        derived.push(("brokerIP1", host(&broker.identity.address)));
     }
     if keys.broker_ip2.is_none() {
-        found.push(("brokerIP2", host(&broker.identity.ha_address)));
+        derived.push(("brokerIP2", host(&broker.identity.ha_address)));
     }
     // The exported configuration has a `haListenPort`, but the broker ignores that setting. Append the real port,
     // because the last line with a key overrides the earlier ones.
     let port = broker.identity.ha_address.rsplit(':').next();
-    found.push(("haListenPort", port.unwrap_or_default().to_owned()));
+    derived.push(("haListenPort", port.unwrap_or_default().to_owned()));
     if keys.rocketmq_home.is_none() {
-        found.push(("rocketmqHome", home()));
+        derived.push(("rocketmqHome", home()));
     }
-    found
+    derived
 }
 
 /// Changes this broker's own configuration. With `CLUSTER_FIELD`, changes one key for the whole cluster instead.
@@ -129,7 +129,7 @@ fn update_locally(
     requested: &PropertiesFile,
 ) -> Result<PendingResponse, Refusal> {
     check_changes(broker, requested).map_err(Refusal::error)?;
-    let reductions = broker.metadata.reductions_by_settings(requested);
+    let retention_reductions = broker.metadata.reductions_by_settings(requested);
     // Name servers learn `brokerPermission` as part of each topic's permission, and reread a master's topics only when
     // their version changes. So setting this key must also raise the topics' version.
     let sets_permission = !broker.config.get().is_slave()
@@ -145,7 +145,7 @@ fn update_locally(
     let apply_changes = || broker.catalog.keys.alter_locally(requested);
     let (update, retention_write) = broker
         .metadata
-        .update_with_reductions(&reductions, apply_changes)?;
+        .update_with_reductions(&retention_reductions, apply_changes)?;
     for (key, origin) in &update.overridden_at_start {
         tracing::warn!(key, "at the next start {origin} will override this change");
     }

@@ -87,8 +87,8 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
             tracing::debug!(group, topic, "consume stats: the topic is not known");
             continue;
         };
-        // If an online group has dropped the topic or broadcasts (`has_unsubscribed`), the topic is always left out. If
-        // an offline group has dropped it, it is left out only on request.
+        // The topic is always left out if an online group has dropped it or broadcasts (`has_unsubscribed`). A topic
+        // that an offline group has dropped is left out only on request.
         let is_dropped_and_excluded = request.ext.contains(WITHOUT_DROPPED_FIELD)
             && is_offline_and_unsubscribed(broker, group, &topic);
         if is_dropped_and_excluded
@@ -101,7 +101,7 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
         add_progress(broker, group, &topic, queues, &mut offsets);
         body.consume_tps += broker.stats.group_tps(&topic, group);
     }
-    let pulled = |queue: &MessageQueue, consumed| {
+    let next_pull_offset = |queue: &MessageQueue, consumed| {
         broker
             .positions
             .next_pull_offset(group, &queue.topic, queue.queue_id, consumed)
@@ -111,12 +111,13 @@ pub(crate) fn consume_stats(broker: &Arc<Broker>, request: &Command, rights: &Ri
             broker_offset: entry.broker_offset,
             consumer_offset: entry.consumer_offset,
             last_timestamp: entry.last_timestamp,
-            pull_offset: pulled(&queue, entry.consumer_offset),
+            pull_offset: next_pull_offset(&queue, entry.consumer_offset),
         };
         (queue, progress)
     });
     body.offset_table = progress.collect();
     let mut answer = success(request).with_body(body.to_wire());
+    // Header fields report the messages that were deleted before the group consumed them.
     for loss in broker.positions.losses.list() {
         if loss.group == group && rights.sees_group_in_topic(group, &loss.topic) {
             answer.ext.push(&loss.key(), &loss.messages.to_string());
@@ -131,6 +132,7 @@ pub(crate) fn stats_of_all_groups(
     rights: &Rights,
 ) -> Handled {
     let header: GetConsumeStatsInBroker = request.header()?;
+    let only_ordered = header.is_order;
     let mut body = ConsumeStatsList {
         broker_addr: Some(broker.identity.address.clone()),
         ..Default::default()
@@ -148,8 +150,7 @@ pub(crate) fn stats_of_all_groups(
                 continue;
             };
             let is_unsubscribed = has_unsubscribed(broker, &group, &topic);
-            if (header.is_order && !settings.order) || is_unsubscribed || !rights.sees_topic(&topic)
-            {
+            if (only_ordered && !settings.order) || is_unsubscribed || !rights.sees_topic(&topic) {
                 continue;
             }
             let mut table = BTreeMap::new();
@@ -186,7 +187,9 @@ pub(crate) fn topic_stats(broker: &Arc<Broker>, request: &Command) -> Handled {
     for queue_id in 0..queues_in_use(&settings) {
         let min_offset = broker.positions.first_offset(topic, queue_id);
         let max_offset = reader.max_offset(topic, queue_id).get().max(0);
-        if queue_id >= settings.write_queue_nums && min_offset >= max_offset {
+        let is_read_only = queue_id >= settings.write_queue_nums;
+        let is_empty = min_offset >= max_offset;
+        if is_read_only && is_empty {
             continue;
         }
         let last_store_time = (max_offset > 0)
@@ -228,8 +231,8 @@ pub(crate) fn correction_offsets(
         for (queue_id, offset) in broker.offsets.queues(&group, topic) {
             let min = broker.store.reader().min_offset(topic, queue_id).get();
             if offset >= min {
-                let known = lowest.entry(queue_id).or_insert(offset);
-                *known = offset.min(*known);
+                let lowest_so_far = lowest.entry(queue_id).or_insert(offset);
+                *lowest_so_far = offset.min(*lowest_so_far);
             }
         }
     }

@@ -57,6 +57,7 @@ pub(crate) fn mixed_subscriptions(
     Ok(success(request).with_body(body.to_wire()))
 }
 
+/// Lists the queues on which long polls wait.
 pub(crate) fn held_pulls(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let pulls = broker
         .held

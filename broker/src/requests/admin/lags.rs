@@ -16,7 +16,10 @@ pub(crate) fn group_lags(broker: &Arc<Broker>, request: &Command, rights: &Right
     let query = LagQuery::from_json(&request.body).map_err(Refusal::invalid_query)?;
     let groups = match &query.group {
         Some(group) => Vec::from_iter(broker.groups.get(group)),
-        None => broker.groups.snapshot().1,
+        None => {
+            let (_version, all_groups) = broker.groups.snapshot();
+            all_groups
+        }
     };
     let (mut report, mut measurements) = (LagReport::default(), Vec::new());
     for settings in groups

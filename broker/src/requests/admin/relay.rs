@@ -91,9 +91,10 @@ fn relay(
             forwarded.ext.set("brokerName", &broker.identity.name);
             let broker_for_read = broker.clone();
             let read = move || {
+                let likely_topic = None;
                 broker_for_read
                     .archive_reads
-                    .message_at(&broker_for_read.store, at, None)
+                    .message_at(&broker_for_read.store, at, likely_topic)
             };
             match tokio::task::spawn_blocking(read).await {
                 Ok(Ok(Some(message))) => forwarded.body = message.into_raw(),

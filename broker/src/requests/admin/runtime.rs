@@ -24,7 +24,7 @@ use crate::statistics::Rate;
 use super::super::context::{Handled, success};
 
 /// RocketMQ 4.9.8 reports the free buffers of a pool. mini-MQ has no pool, and reports that there are always enough.
-const NO_POOL: i32 = i32::MAX;
+const FREE_POOL_BUFFERS: i32 = i32::MAX;
 
 pub(crate) fn runtime_info(broker: &Arc<Broker>, request: &Command) -> Handled {
     let mut table = StatsTable::default();
@@ -37,7 +37,7 @@ pub(crate) fn runtime_info(broker: &Arc<Broker>, request: &Command) -> Handled {
         table.add_log_growth(broker);
     }
     table.add_thread_pool_queues(broker);
-    table.add_stage_counters(broker);
+    table.add_send_and_store_counters(broker);
     if request.ext.contains(epoch_history::KEY) {
         let epochs = epochs_of(&broker.store);
         table.put(epoch_history::KEY, epoch_history::encode(&epochs));
@@ -177,7 +177,7 @@ impl StatsTable {
         }
         let earliest = store.reader().earliest_time_of_all().ok().flatten();
         self.put("earliestMessageTimeStamp", earliest.unwrap_or(-1));
-        self.put("remainTransientStoreBufferNumbs", NO_POOL);
+        self.put("remainTransientStoreBufferNumbs", FREE_POOL_BUFFERS);
         let unflushed = log.max_offset().get() - log.flushed_offset().get();
         self.put("remainHowManyDataToCommit", format_bytes(0));
         self.put(
@@ -200,8 +200,8 @@ impl StatsTable {
     fn add_disk_usage(&mut self, broker: &Broker) {
         let config = broker.config.get();
         let root = config.store.store_path_root_dir.clone();
-        // The used fraction of a disk, or -1 if it is unknown.
-        let ratio = |path: &Path| {
+        // The ratio is -1 if it is unknown.
+        let used_ratio = |path: &Path| {
             let space = broker.store.log_store().disk().space(path).ok();
             space.filter(|space| space.total > 0).map_or(-1.0, |space| {
                 let used = space.total.saturating_sub(space.free);
@@ -211,12 +211,12 @@ impl StatsTable {
         let mut min_ratio = f64::INFINITY;
         for path in config.store.store_path_commit_log.split(',') {
             let path = path.trim();
-            let used = ratio(Path::new(path));
+            let used = used_ratio(Path::new(path));
             min_ratio = min_ratio.min(used);
             self.put(format!("commitLogDiskRatio_{path}"), format!("{used:?}"));
         }
         self.put("commitLogDiskRatio", format!("{min_ratio:?}"));
-        self.put("consumeQueueDiskRatio", format!("{:?}", ratio(&root)));
+        self.put("consumeQueueDiskRatio", format!("{:?}", used_ratio(&root)));
         // Tools cannot derive `diskFull` from the ratios, because the threshold is configurable.
         self.put("diskFull", broker.store.log_store().gate().is_disk_full());
         let first_log_folder = config
@@ -258,7 +258,7 @@ impl StatsTable {
     }
 
     /// RocketMQ does not report these counters.
-    fn add_stage_counters(&mut self, broker: &Broker) {
+    fn add_send_and_store_counters(&mut self, broker: &Broker) {
         for (name, value) in broker.stats.send.snapshot() {
             self.put(format!("send.{name}"), value);
         }

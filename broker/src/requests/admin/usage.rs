@@ -92,7 +92,8 @@ fn count_messages_and_queues(broker: &Broker, topic: &str) -> TopicUsage {
             let first = broker.positions.first_offset(topic, queue_id);
             let messages = (broker.store.reader().max_offset(topic, queue_id).get() - first).max(0);
             usage.messages += messages;
-            usage.queues += i32::from(queue_id < settings.write_queue_nums || messages > 0);
+            let is_writable = queue_id < settings.write_queue_nums;
+            usage.queues += i32::from(is_writable || messages > 0);
         }
     } else {
         let queues = broker.store.queues().of_topic(topic);

@@ -39,14 +39,14 @@ pub(super) struct Signing {
 
 /// On the slave: builds the request to forward.
 pub(super) fn wrap_forwarded(request: &Command, source: Source, signing: Signing) -> Command {
-    // A signature covers only the values of the fields, so this empty marker keeps the client's signature valid.
+    // A signature covers only the values of the fields, so this field with an empty value does not invalidate it.
     let mut forwarded = request.clone().with_ext(FORWARDED, "");
     // Never pass on values that the client itself has put into these fields.
     forwarded.ext.remove(CLIENT_ADDRESS_FIELD);
     forwarded.ext.remove(CLIENT_GATEWAY_FIELD);
-    // Add no fields, because a master of an earlier release would check the client's signature against them too, and
-    // reject the request.
     if !signing.has_account && !signing.master_knows_fields {
+        // Add no fields, because a master of an earlier release would check the client's signature against them too,
+        // and reject the request.
         return forwarded;
     }
     forwarded
@@ -99,10 +99,11 @@ pub(crate) fn unwrap_forwarded(
     let gateway_client = peer
         .gateway_client
         .or(claimed.gateway_client.map(|_| peer.peer));
-    let peer = Source {
+    let trusted_source = Source {
         gateway_client,
         ..peer
     };
     // The signer is no admin, so it may forward only a request that was made under the same access key.
-    (request.ext.get(ACCESS_KEY) == forwarded.ext.get(ACCESS_KEY)).then_some((peer, request))
+    (request.ext.get(ACCESS_KEY) == forwarded.ext.get(ACCESS_KEY))
+        .then_some((trusted_source, request))
 }

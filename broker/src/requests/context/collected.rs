@@ -22,7 +22,7 @@ use super::pending_queues::PendingQueues;
 pub(crate) struct CollectedSends {
     pub(crate) requests: Vec<SendRequest>,
     /// The queues in which a quota has refused a send, each with its last refusal. Sends that were pipelined behind the
-    /// refused one are refused too, to keep their order. `send/quota.rs` computes the keys.
+    /// refused one are refused too, to keep their order. `send/quota.rs` computes the key of a queue.
     pub(crate) interrupted: HashMap<u64, Exceeded>,
     /// Keeps sends in order while they wait in separate tasks, for example for a deduplication window to load.
     pub(crate) pending_queues: PendingQueues,
@@ -151,8 +151,8 @@ pub(crate) fn account_of<'c>(control: &AccessControl, command: &'c Command) -> O
 pub(crate) type Planned<'c> = (&'c SendRequest, Plan<'c>);
 
 /// Tracks whether messages are appended but not yet dispatched. Dispatch is deferred until the producer's answers are
-/// written. The connection's thread then dispatches a few messages itself, or wakes the dispatch thread if there are
-/// more.
+/// written. If there are only a few messages, the connection's thread then dispatches them itself. Otherwise it wakes
+/// the dispatch thread.
 #[derive(Debug)]
 pub(crate) struct PendingDispatch {
     store: Arc<Store>,

@@ -50,8 +50,10 @@ impl ForwardQueue {
     /// Whether this connection's requests are forwarded. Without elections, only connections from before the handover
     /// are forwarded. Newer ones are refused, which lets a script see that the handover is complete.
     pub(crate) fn should_forward(&self, broker: &Broker) -> bool {
-        let applies = |since| self.connected_at <= since || broker.role.uses_elections();
-        (broker.forwarding.open_since().is_some_and(applies) || is_slave_of_elected_master(broker))
+        let window_applies =
+            |opened_at| self.connected_at <= opened_at || broker.role.uses_elections();
+        (broker.forwarding.open_since().is_some_and(window_applies)
+            || is_slave_of_elected_master(broker))
             && !broker.stopping.is_cancelled()
     }
 
@@ -87,22 +89,23 @@ impl ForwardQueue {
         while !pending.is_empty() {
             let is_last_attempt = boot_time() >= deadline || broker.stopping.is_cancelled();
             if let Some(master) = connect_to_master(broker).await {
-                let later = pending.split_off(if is_last_attempt {
+                let after_batch = pending.split_off(if is_last_attempt {
                     pending.len()
                 } else {
                     count_up_to_removal(&pending)
                 });
                 let signing = Signing {
                     has_account: broker.account.is_some(),
-                    // A master that authorises forwarded clients itself knows the fields.
+                    // A master that authorises forwarded clients itself knows the fields that carry their identity.
                     master_knows_fields: broker.master.authorizing_address().is_some(),
                 };
                 pending = forward_batch(&master, signing, pending, is_last_attempt, answers).await;
                 // Record that a client has just used this broker, because a former master delays its shutdown while
                 // clients use it.
-                broker.forwarding.record_use(Duration::ZERO);
+                let time_since_use = Duration::ZERO;
+                broker.forwarding.record_use(time_since_use);
                 let all_answered = pending.is_empty();
-                pending.extend(later);
+                pending.extend(after_batch);
                 if all_answered {
                     continue;
                 }
@@ -166,7 +169,7 @@ fn was_forwarded(request: &Command) -> bool {
     request.ext.iter().any(|(key, _)| key == FORWARDED)
 }
 
-/// The queue holds only sends and requests whose code has `Trait::Forwarded`.
+/// Valid for the requests of a `ForwardQueue`: each is either a send, or has a code with `Trait::Forwarded`.
 fn is_send(request: &Command) -> bool {
     !Trait::Forwarded.applies_to(request.code)
 }

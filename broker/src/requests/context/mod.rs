@@ -227,7 +227,7 @@ impl RequestContext<'_, '_> {
         + Send
         + 'static,
     ) -> Result<(), Refusal> {
-        let admission = reserve_request_bytes(self.broker, &request)?;
+        let reserved_bytes = reserve_request_bytes(self.broker, &request)?;
         let responder = self.audited_responder(&request);
         let broker = self.broker.clone();
         spawn(async move {
@@ -235,7 +235,7 @@ impl RequestContext<'_, '_> {
                 return;
             };
             let handled = work(&broker, &request).await;
-            drop(admission);
+            drop(reserved_bytes);
             responder.respond(handled);
         });
         Ok(())
@@ -245,7 +245,7 @@ impl RequestContext<'_, '_> {
     /// each of some fifty handlers.
     fn run_blocking_boxed(&mut self, request: Command, work: BlockingWork) -> Result<(), Refusal> {
         let semaphore = permits::semaphore_for(self.broker, &request);
-        let admission = reserve_request_bytes(self.broker, &request)?;
+        let reserved_bytes = reserve_request_bytes(self.broker, &request)?;
         // If the request purges or deletes a deduplicated topic, this guard holds back the connection's later sends to
         // that topic, so that they do not overtake it.
         let removal_guard = self
@@ -271,7 +271,7 @@ impl RequestContext<'_, '_> {
                 outcome = Ok(deferred.await);
             }
             drop(removal_guard);
-            drop(admission);
+            drop(reserved_bytes);
             match outcome {
                 Ok(Ok(response)) => responder.respond(response.finish(&broker).await),
                 Ok(Err(refusal)) => responder.respond(Err(refusal)),
@@ -286,6 +286,7 @@ impl RequestContext<'_, '_> {
         Ok(())
     }
 
+    /// Answers `SUCCESS`, with `header` and no body.
     pub(crate) fn ok_with<'h>(&mut self, id: RequestId, header: &impl Header<'h>) {
         self.answers
             .answer_head(id, response::SUCCESS, None, Some(header), &[]);

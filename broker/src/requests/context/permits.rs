@@ -23,8 +23,8 @@ fn awaited_peer(broker: &Broker, command: &Command) -> Option<Peer> {
         request::DEPLOY_FILTER | request::ATTACH_FILTER => Some(Peer::FilterServers),
         request::RECALL_MESSAGE | request::BEGIN_BACKUP | request::FOLLOW_LOG => Some(Peer::Slaves),
         request::DESCRIBE_FOR_SDK => {
-            // A proxy asks about a consumer group for its client. If the group is unknown here, the handler may wait
-            // for the other broker sets.
+            // A proxy asks, on its client's behalf, about a consumer group. If the group is unknown here, the handler
+            // may wait for the other broker sets.
             let group = command.ext.get("consumerGroup")?;
             (!broker.groups.contains(group)).then_some(Peer::OtherSets)
         }

@@ -20,7 +20,7 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Compares this broker's attachments with those of each other set. A set is *settled* once this broker lacks none of
-/// its attachments. It is then not asked again, because admin tools send later changes to all brokers.
+/// its attachments. A settled set is not asked again, because admin tools send later changes to all brokers.
 pub(crate) struct AttachmentCheck {
     filters: Arc<Filters>,
     peers: RemotePeers,
@@ -40,13 +40,13 @@ impl AttachmentCheck {
     /// Never returns. Once all known sets are settled and nothing is missing, it pauses until this broker's next
     /// registration, because the name servers may know more sets by then.
     pub(crate) async fn compare_repeatedly(mut self, registration: &Registration) {
-        let mut seen = registration.registered.get();
+        let mut registered_before = registration.registered.get();
         loop {
             tokio::time::sleep(MIN_INTERVAL).await;
             if self.compare().await && !self.filters.missing.has_any() {
-                seen = registration
+                registered_before = registration
                     .registered
-                    .until(|registered| registered != seen)
+                    .until(|registered| registered != registered_before)
                     .await;
             }
         }

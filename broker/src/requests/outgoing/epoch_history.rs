@@ -49,6 +49,7 @@ mod tests {
             assert_eq!(decode(&encode(&epochs)), Some(epochs));
         }
         assert_eq!(decode(&encode(&rising(MOST_EPOCHS + 1))), None);
+        // A falling number, a repeated number, a falling start, and an incomplete row.
         for text in [
             "[[2,0,7],[1,9,7]]",
             "[[1,0,7],[1,9,7]]",

@@ -89,7 +89,7 @@ impl FilterRunner for ConnectedFilterServers {
     /// validates it. Returns whether at least one has loaded it.
     ///
     /// Fails if any server refuses the module or is still compiling it. If no server answers, fails only if the call to
-    /// the first one has timed out.
+    /// the first server has timed out.
     fn load_everywhere(
         &self,
         attachment: Option<&FilterAttachment>,
@@ -179,16 +179,17 @@ fn records_for(attached: &ActiveAttachment, messages: &[MessageView]) -> Vec<u8>
         let whole: Vec<_> = messages.iter().map(MessageView::raw).collect();
         return whole.concat();
     }
-    let len = messages
+    let lens_without_body = messages
         .iter()
         .map(|message| message.size() - message.body().len());
-    let mut records = Vec::with_capacity(len.sum());
+    let mut records = Vec::with_capacity(lens_without_body.sum());
     for message in messages {
         append_without_body(message, &mut records);
     }
     records
 }
 
+/// Sends `request` to one server. If that server lacks the filter, loads the filter there and sends `request` again.
 async fn evaluate_on(
     registry: &FilterServerRegistry,
     server: &Connection,
@@ -240,7 +241,8 @@ pub(super) async fn load(
     let request = Command::request_with(request::LOAD_FILTER, &header).with_body(module.clone());
     let answer = server.call(request, LOAD_TIMEOUT).await?;
     if let Some(attachment) = attachment {
-        registry.set_module_processed(server, &attachment.hash, answer.code != STILL_COMPILING);
+        let is_compiled_or_rejected = answer.code != STILL_COMPILING;
+        registry.set_module_processed(server, &attachment.hash, is_compiled_or_rejected);
     }
     // The broker has already validated the expression, so a server that refuses it must run an older release. The
     // server's error (an empty module, or unknown syntax) would be misleading, so add advice.

@@ -37,7 +37,7 @@ pub(crate) async fn copy_missing_group(
     let addresses = addresses_of_other_sets(metadata, client).await;
     let mut found = fetch_group_settings(client, &addresses, group, caller).await;
     let since_deletion_ms = started_ms - metadata.group_deleted_ms.load(Ordering::SeqCst);
-    // A recent deletion of any group here may not have reached the other sets yet.
+    // This broker knows only when it last deleted any group. That deletion may not have reached the other sets yet.
     if found.is_some() && since_deletion_ms < DELETION_GRACE.as_millis() as i64 {
         tokio::time::sleep(DELETION_GRACE).await;
         found = fetch_group_settings(client, &addresses, group, caller).await;

@@ -91,12 +91,12 @@ impl RemotePeers {
         &self,
         target: Target<'_>,
         request: Command,
-        read: impl FnOnce(Command) -> Result<T, PeerError> + Send + 'static,
+        parse_answer: impl FnOnce(Command) -> Result<T, PeerError> + Send + 'static,
     ) -> Call<T> {
         let client = self.0.clone();
         let address = target.address.to_owned();
         let timeout = target.timeout;
-        Box::pin(async move { read(client.call(&address, request, timeout).await?) })
+        Box::pin(async move { parse_answer(client.call(&address, request, timeout).await?) })
     }
 
     /// Any response code but success is an error.
@@ -104,10 +104,10 @@ impl RemotePeers {
         &self,
         target: Target<'_>,
         request: Command,
-        read: impl FnOnce(Command) -> Result<T, PeerError> + Send + 'static,
+        parse_answer: impl FnOnce(Command) -> Result<T, PeerError> + Send + 'static,
     ) -> Call<T> {
         self.call_accepting_any_code(target, request, |answer| match answer.code {
-            response::SUCCESS => read(answer),
+            response::SUCCESS => parse_answer(answer),
             _ => Err(refused(&answer)),
         })
     }
@@ -216,9 +216,7 @@ impl Peers for RemotePeers {
                     .ext
                     .get(NAME_SERVER_TIME)
                     .and_then(|time| time.parse().ok()),
-                order_configs: KvTable::from_json(&answer.body)
-                    .ok()
-                    .map(|ordered| ordered.table),
+                order_configs: KvTable::from_json(&answer.body).ok().map(|body| body.table),
             })
         })
     }

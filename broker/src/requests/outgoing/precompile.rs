@@ -67,19 +67,16 @@ fn needed_modules(deployed: &DeployedFilterTable) -> Vec<String> {
         .filter(|version| attached.contains(&version.hash));
     let mut needed = Vec::from_iter(in_use.chain(newest.into_values()));
     needed.sort_by_key(|&version| {
-        (
-            !attached.contains(&version.hash),
-            Reverse(version.size),
-            &version.hash,
-        )
+        let is_attached = attached.contains(&version.hash);
+        (!is_attached, Reverse(version.size), &version.hash)
     });
     needed.dedup_by(|next, previous| next.hash == previous.hash);
     needed.truncate(MAX_CACHED_MODULES);
     Vec::from_iter(needed.iter().map(|version| version.hash.clone()))
 }
 
-/// Loads the modules into one server in order, and stops at the first that is still compiling. Compiled modules are
-/// loaded again, so that the server's LRU cache does not evict them.
+/// Loads the modules into one server in order, and stops at the first that is still compiling. Modules that the server
+/// has already compiled are loaded too, so that its LRU cache does not evict them.
 async fn precompile(
     registry: &FilterServerRegistry,
     server: &Connection,
@@ -90,7 +87,8 @@ async fn precompile(
         let Some(module) = deployed.module(hash) else {
             continue;
         };
-        let Ok(answer) = load(registry, server, None, &module).await else {
+        let no_attachment = None;
+        let Ok(answer) = load(registry, server, no_attachment, &module).await else {
             return;
         };
         registry.set_module_processed(server, hash, answer.code != STILL_COMPILING);

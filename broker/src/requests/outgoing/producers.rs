@@ -15,6 +15,7 @@ use crate::base::Identity;
 use crate::clients::{ClientRegistry, Member};
 use crate::transaction::{Asker, Producers, real_queue};
 
+/// How many producers are tried, until a check can be sent to one.
 const MAX_ATTEMPTS: usize = 3;
 
 pub(crate) struct ConnectedProducers {
@@ -73,18 +74,18 @@ impl Producers for ConnectedProducers {
                 return;
             }
         };
-        let id = OffsetId {
+        let offset_id = OffsetId {
             host: message.store_host(),
             physical_offset: stored.physical_offset.get(),
         };
-        let id = id.to_string();
+        let offset_id = offset_id.to_string();
         let unique_key = parsed.get(property::UNIQ_KEY);
         let header = CheckTransactionStateRequest {
             tran_state_table_offset: stored.queue_offset.get(),
             commit_log_offset: stored.physical_offset.get(),
             msg_id: unique_key,
             transaction_id: unique_key,
-            offset_msg_id: Some(&id),
+            offset_msg_id: Some(&offset_id),
             bname: Some(&self.identity.name),
         };
         let first_index = self.asker.next_index();

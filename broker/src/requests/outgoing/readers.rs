@@ -22,14 +22,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use minimq_protocol::body::BrokerData;
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::{name, perm};
 use tokio::task::JoinError;
 use tokio::time::Instant;
 
 use crate::base::{
-    MASTER_ID, PeerError, Peers, Refusal, Scope, SetLookup, Target, TopicReader, in_thread,
-    name_servers_of,
+    PeerError, Peers, Refusal, Scope, SetLookup, Target, TopicReader, in_thread, name_servers_of,
 };
 use crate::consume::positions::{KnownReaders, StartedGroup};
 use crate::services::Broker;
@@ -275,6 +275,7 @@ impl Discovery<'_> {
             .names_to_refresh(&mut self.topic_changes, self.topics.keys());
         changed.extend(deleted.iter().cloned());
         for name in changed {
+            // `None` if the topic does not belong in `self.topics`, for example because it was deleted.
             let is_readable = broker
                 .topics
                 .get(&name)
@@ -319,7 +320,7 @@ impl Discovery<'_> {
 
     /// Publishes the topics about which every set has answered.
     fn publish(&mut self) {
-        let mut checked = std::mem::take(&mut self.unpublished_topics);
+        let mut topics_to_check = std::mem::take(&mut self.unpublished_topics);
         let Some(sets) = &self.sets else { return };
         let broker = self.client.broker;
         let new_sets = &broker.positions.new_sets;
@@ -331,10 +332,10 @@ impl Discovery<'_> {
         // A set that appears or leaves affects every topic.
         let have_sets_changed = *new_sets.asked_sets.lock() != names;
         if have_sets_changed {
-            checked.extend(broker.topics.names_where(|_| true));
+            topics_to_check.extend(broker.topics.names_where(|_| true));
         }
         let (known, unknown): (HashSet<String>, HashSet<String>) =
-            checked.into_iter().partition(|topic| {
+            topics_to_check.into_iter().partition(|topic| {
                 if self.topics.contains_key(topic) {
                     !sets.iter().any(|set| set.pending_topics.contains(topic))
                 } else {
@@ -372,9 +373,10 @@ impl OtherSet {
             && !client.broker.config.get().is_slave()
             && let Some(master) = self.addresses.get(&MASTER_ID)
         {
+            let is_first_contact = true;
             let answer = client
                 .peers
-                .readers(Target::new(master, TIMEOUT), &[], true)
+                .readers(Target::new(master, TIMEOUT), &[], is_first_contact)
                 .await;
             self.is_greeted = !matches!(answer, Err(PeerError::Call(_)));
         }
@@ -398,7 +400,7 @@ impl OtherSet {
                 .readers(member, asked, !self.is_greeted)
                 .await?;
             self.is_greeted = true;
-            let mut done = asked.to_vec();
+            let mut answered_topics = asked.to_vec();
             for reader in &readers.visible {
                 // A broker that does not support the topic filter answers with all topics.
                 if !asked.contains(&&*reader.topic) {
@@ -409,7 +411,7 @@ impl OtherSet {
                     Err(error @ AdoptionError::Peer(PeerError::Call(_))) => return Err(error),
                     // Keep this topic pending, but go on adopting the other groups.
                     Err(error) => {
-                        done.retain(|topic| *topic != reader.topic);
+                        answered_topics.retain(|topic| *topic != reader.topic);
                         outcome = Err(error);
                     }
                 }
@@ -420,7 +422,7 @@ impl OtherSet {
                 // A slave may lack offsets that its master has.
                 outcome = Err(AdoptionError::NoMaster);
             } else {
-                for topic in done {
+                for topic in answered_topics {
                     self.mark_answered(client, name, topic)?;
                 }
             }
@@ -434,22 +436,22 @@ impl OtherSet {
         if !self.addresses.contains_key(&MASTER_ID) {
             return;
         }
-        let mut absent = Vec::new();
+        let mut topics_not_at_set = Vec::new();
         for topic in &self.pending_topics {
             match client.is_in_route(name, topic).await {
                 Some(true) => {}
-                Some(false) => absent.push(topic.to_owned()),
+                Some(false) => topics_not_at_set.push(topic.to_owned()),
                 None => break,
             }
         }
         // Check that the set is still registered, because a set that has just stopped is in no route at all.
-        if !absent.is_empty()
+        if !topics_not_at_set.is_empty()
             && client
                 .other_sets()
                 .await
                 .is_some_and(|sets| sets.contains_key(name))
         {
-            for topic in absent {
+            for topic in topics_not_at_set {
                 // On failure the topic stays pending, is reported, and is asked about again.
                 let _ = self.mark_answered(client, name, &topic);
             }
@@ -512,11 +514,12 @@ impl DiscoveryClient<'_> {
                     .groups
                     .get(&group)
                     .map_or(1, |group| group.retry_queue_nums);
+                let sys_flag = 0;
                 broker.metadata.topic_or_create(
                     &retry_topic,
                     queues,
                     perm::READ | perm::WRITE,
-                    0,
+                    sys_flag,
                 )?;
             }
             Ok(())

@@ -42,7 +42,7 @@ pub(crate) fn consume_queue(broker: &Arc<Broker>, request: &Command) -> Handled 
     };
     let group = header.consumer_group.filter(|group| !group.is_empty());
     let subscription = group.and_then(|group| {
-        let subscription = broker.clients.subscription(group, topic)?.1;
+        let (_model, subscription) = broker.clients.subscription(group, topic)?;
         if let Some(subscription) = &subscription {
             body.subscription_data = Some(subscription.data.clone());
             body.filter_data = Some(registered_filter_json(broker, group, topic));

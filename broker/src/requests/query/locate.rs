@@ -87,8 +87,8 @@ impl Search<'_> {
                 || self.topic.is_none() && !name::is_system_topic(topic) && self.may_read(topic)
         });
         others.retain(|topic| Some(topic.as_str()) != self.topic);
-        let first = self.topic.into_iter().chain(WAITING_TOPICS);
-        first.map(str::to_owned).chain(others).collect()
+        let searched_first = self.topic.into_iter().chain(WAITING_TOPICS);
+        searched_first.map(str::to_owned).chain(others).collect()
     }
 
     /// The end of the period to search in `topic`. A message sent in the period may have failed later, so there is no
@@ -144,18 +144,20 @@ impl Search<'_> {
     fn search_log(&mut self, topics: &[String]) -> Result<i64, Refusal> {
         let store = &self.broker.store;
         let candidates = self.candidates(topics)?;
-        let mut oldest = i64::MAX;
-        for &at in candidates.iter().rev() {
+        let mut oldest_read = i64::MAX;
+        for &log_offset in candidates.iter().rev() {
             if self.answer.is_cut {
                 break;
             }
-            if let Some(record) = message_at(store, at).map_err(ReadError::into_store_error)? {
-                oldest = at;
+            if let Some(record) =
+                message_at(store, log_offset).map_err(ReadError::into_store_error)?
+            {
+                oldest_read = log_offset;
                 self.add_if_match(record)?;
             }
         }
         self.answer.is_cut |= candidates.len() > MAX_CANDIDATES;
-        Ok(oldest.min(store.log().min_offset().get()))
+        Ok(oldest_read.min(store.log().min_offset().get()))
     }
 
     fn search_archive(&mut self, topics: &[String], log_start: i64) -> Result<(), Refusal> {

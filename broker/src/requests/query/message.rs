@@ -50,8 +50,8 @@ pub(crate) fn by_key(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
         index_last_update_phyoffset: found.index_last_update_physical_offset,
     };
     if found.records.is_empty() {
-        let none = Command::response_to(request, response::QUERY_NOT_FOUND);
-        return Ok(none
+        let not_found = Command::response_to(request, response::QUERY_NOT_FOUND);
+        return Ok(not_found
             .with_header(&answer_header)
             .with_remark("can not find message, maybe time range not correct"));
     }
@@ -67,21 +67,21 @@ fn search_archive(
     max: usize,
     local: &QueryResult,
 ) -> Result<Vec<Bytes>, Refusal> {
-    let has_id = |record: &Bytes| {
+    let has_key_as_id = |record: &Bytes| {
         MessageView::parse(record.clone()).is_ok_and(|message| {
             message.topic() == header.topic && message.unique_key() == Some(header.key)
         })
     };
     // Skip the archive if the key is a message id that was found locally. Other copies of the message were stored at
     // about the same time, so searching the archive is not worth its cost.
-    if local.records.iter().any(has_id) {
+    if local.records.iter().any(has_key_as_id) {
         return Ok(Vec::new());
     }
     let max = max.min(usize::try_from(broker.config.get().store.max_msgs_num_batch).unwrap_or(0));
     // Search only below the log's start, so that no record is returned twice. Retention may have advanced the start
     // since the local query, so also stay below every local result.
     let log_start = broker.store.log().min_offset().get();
-    let end = local
+    let search_end = local
         .physical_offsets
         .iter()
         .copied()
@@ -89,7 +89,7 @@ fn search_archive(
     let query = KeyQuery {
         key: header.key,
         times: header.begin_timestamp..=header.end_timestamp,
-        log: 0..end,
+        log: 0..search_end,
         max: max.saturating_sub(local.records.len()),
     };
     match broker.archive_reads.find_by_key(header.topic, query) {
@@ -110,14 +110,15 @@ fn concat_newest(records: &[Bytes]) -> Bytes {
         bytes += record.len();
         bytes <= MAX_ANSWER_BYTES
     });
-    let first = records.len() - kept.count();
+    let first_kept = records.len() - kept.count();
     let mut body = BytesMut::with_capacity(bytes.min(MAX_ANSWER_BYTES));
-    for record in records.get(first..).unwrap_or_default() {
+    for record in records.get(first_kept..).unwrap_or_default() {
         body.extend_from_slice(record);
     }
     body.freeze()
 }
 
+/// Returns the message at a log offset.
 pub(crate) fn view(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: ViewMessageRequest = request.header()?;
     let missing = |why: &str| {

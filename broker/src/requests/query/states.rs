@@ -55,7 +55,7 @@ impl<'r> RecordState<'r> {
             return Ok(state);
         };
         // The record is a retry or a dead letter. In an internal topic, it is still waiting for its backoff.
-        let failure = if is_internal {
+        let state_in_group = if is_internal {
             Consumption::Retrying
         } else {
             state_of_retry_or_dead_letter(broker, group, record)?
@@ -64,8 +64,9 @@ impl<'r> RecordState<'r> {
             .properties()
             .get(property::RETRY_TOPIC)
             .unwrap_or(target);
-        state.state_after_failure = Some(failure);
-        state.stage = state.stage.and(match failure {
+        state.state_after_failure = Some(state_in_group);
+        // Only a current record has a stage, and only while the retry or dead letter is still outstanding.
+        state.stage = state.stage.and(match state_in_group {
             Consumption::Retrying => Some(Stage::Retry),
             Consumption::DeadLetter => Some(Stage::DeadLetter),
             _ => None,
@@ -78,8 +79,8 @@ fn stage(broker: &Broker, record: &MessageView) -> Option<Stage> {
     match record.topic() {
         _ if broker.log.is_wait_over(record) == Some(true) => None,
         name::TIMER_TOPIC | name::SCHEDULE_TOPIC => Some(Stage::Timer),
-        // Each check replaces a half message with a copy at the end of its queue, so only an unchecked record is
-        // current.
+        // Each transaction check replaces a half message with a copy at the end of its queue, so only an unchecked
+        // record is current.
         name::TRANS_HALF_TOPIC => {
             let unchecked =
                 WaitQueue::half_messages(&broker.store)?.waiting_offsets(broker.log.tables());
@@ -179,7 +180,7 @@ fn progress(broker: &Broker, group: &str, record: &MessageView) -> Consumption {
     let (topic, queue_id, offset) = (record.topic(), record.queue_id(), record.queue_offset());
     let tables = broker.log.tables();
     let is_skipped = tables.skips.contains((group, topic), queue_id, offset);
-    let at_position = |position: i64| {
+    let state_at_position = |position: i64| {
         if offset >= position {
             Consumption::Waiting
         } else if is_skipped {
@@ -188,16 +189,16 @@ fn progress(broker: &Broker, group: &str, record: &MessageView) -> Consumption {
             Consumption::Passed
         }
     };
-    // `delivered_ms` is 0 for a run that was never delivered.
     let pop_state = tables.with_in_flight_queue((group, topic), queue_id, |queue| {
         match queue.pending_at(offset) {
+            // `delivered_ms` is 0 for a run that was never delivered.
             Some(run) if run.delivered_ms > 0 => Consumption::InFlight,
             Some(_) => Consumption::Waiting,
-            None => at_position(queue.cursor()),
+            None => state_at_position(queue.cursor()),
         }
     });
     // A group in pull mode has no `pop_state`, so its consumer offset decides. Without an offset, it has consumed
     // nothing.
     let position = || broker.positions.known_position(group, topic, queue_id);
-    pop_state.unwrap_or_else(|| at_position(position().unwrap_or(0)))
+    pop_state.unwrap_or_else(|| state_at_position(position().unwrap_or(0)))
 }

@@ -47,7 +47,7 @@ pub(crate) async fn append_collected(
     plan_all(&requests, quotas, &mut batch, &mut responder);
 
     let started = Instant::now();
-    // `answers_written` will dispatch the messages to their consume queues.
+    // `answers_written` in `requests/server.rs` will dispatch the messages to their consume queues.
     collected.pending_dispatch.has_messages = true;
     let connection = responder.answers.connection();
     batch.store(connection, &mut session.timer, started).await;
@@ -128,8 +128,9 @@ fn plan_all<'b: 'q, 'q>(
 
 /// Returns the location of the dead letter that `plan` would create, if it exists already.
 ///
-/// A consumer whose send-back request seems to have failed sends a copy of the message to the retry topic. If the
-/// message has no attempts left, both the request and the copy could create a dead letter.
+/// A consumer asks for the retry of a message with a send-back request. If that request seems to have failed, the
+/// consumer sends a copy of the message to the retry topic. If the message has no attempts left, both the request and
+/// the copy could create a dead letter.
 #[cold]
 fn find_existing_dead_letter(
     broker: &Broker,

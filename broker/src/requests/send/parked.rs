@@ -50,8 +50,8 @@ pub(super) fn park(
     spawn(async move {
         let message = request.message().map_err(Refusal::from);
         if let Ok(message) = &message {
-            let window = broker.sends.dedup.wait_for_window(message.header.topic);
-            broker.stopping.run_until_cancelled(window).await;
+            let window_loaded = broker.sends.dedup.wait_for_window(message.header.topic);
+            broker.stopping.run_until_cancelled(window_loaded).await;
         }
         // Wait for the connection's earlier requests for this topic.
         ticket.wait().await;

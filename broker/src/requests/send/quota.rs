@@ -18,7 +18,8 @@ use crate::quota::{Exceeded, SendQuotas};
 use crate::requests::context::{SendRequest, account_of};
 use crate::services::Broker;
 
-/// Slows down a producer that retries at once. The connection is served meanwhile, because it carries other topics too.
+/// Refusals are sent this much later, to slow down a producer that retries at once. The connection is served meanwhile,
+/// because it carries other topics too.
 pub(super) const REFUSAL_DELAY: Duration = Duration::from_millis(20);
 /// A connection's table of interrupted queues is cleared at this size. RocketMQ's producers never send `FLAG_RESUMES`,
 /// so nothing else removes their entries.
@@ -93,12 +94,12 @@ impl<'c> QuotaCheck<'c> {
         if flag & FLAG_RESUMES != 0 {
             self.interrupted.remove(&queue_key());
         } else if flag & FLAG_FOLLOWS != 0
-            && let Some(earlier) = self.interrupted.get_mut(&queue_key())
+            && let Some(last_refusal) = self.interrupted.get_mut(&queue_key())
         {
             // The quota allows sends again. This one is refused only to keep the order, so the producer may retry at
             // once.
-            earlier.wait = Duration::ZERO;
-            return Err(earlier.clone());
+            last_refusal.wait = Duration::ZERO;
+            return Err(last_refusal.clone());
         }
         Ok(())
     }
@@ -140,7 +141,8 @@ pub(super) fn limit_reply(
         batch: false,
         ..*header
     };
-    quotas.charge(&single, &command.body, 1);
+    let message_count = 1;
+    quotas.charge(&single, &command.body, message_count);
     None
 }
 

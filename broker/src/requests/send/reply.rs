@@ -171,7 +171,7 @@ impl Reply<'_> {
         let push = Command::request_with(request::PUSH_REPLY_MESSAGE_TO_CLIENT, &push)
             .with_body(self.body.clone())
             .with_serialize(connection.peer_serialize());
-        let failed = |why: String| {
+        let log_failure = |why: String| {
             tracing::warn!(client, why, "a reply did not reach the client that asked");
             format!("push reply message to {client}fail.")
         };
@@ -180,8 +180,12 @@ impl Reply<'_> {
             .await
         {
             Ok(answer) if answer.code == response::SUCCESS => Ok(()),
-            Ok(answer) => Err(failed(format!("code {}: {}", answer.code, answer.remark()))),
-            Err(error) => Err(failed(error.to_string())),
+            Ok(answer) => Err(log_failure(format!(
+                "code {}: {}",
+                answer.code,
+                answer.remark()
+            ))),
+            Err(error) => Err(log_failure(error.to_string())),
         }
     }
 

@@ -1,5 +1,5 @@
 //! Decides whether each send of a connection is answered at once, answered after a wait, forwarded to the master, or
-//! parked.
+//! parked until its topic's deduplication window is loaded.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ impl SendResponder<'_, '_> {
             self.answers.answers_to(request.code());
             let stored = match result {
                 Ok(stored) => stored,
-                // The topic's deduplication window is still being loaded.
+                // The broker is still reading the topic's deduplication window from the log.
                 Err(refusal) if refusal.kind == Some(RefusalKind::ReadingLog) => {
                     self.park(request, plan);
                     continue;
@@ -45,7 +45,7 @@ impl SendResponder<'_, '_> {
                     continue;
                 }
             };
-            let pending = match stored.confirmation.wait {
+            let acks_for_wait = match stored.confirmation.wait {
                 Wait::NewTopic => &mut awaiting_topic,
                 Wait::Durability => &mut awaiting_durability,
                 Wait::Nothing => {
@@ -55,7 +55,7 @@ impl SendResponder<'_, '_> {
                     continue;
                 }
             };
-            let pending = pending
+            let pending = acks_for_wait
                 .get_or_insert_with(|| PendingAcks::new(self.answers.deferred(), durability));
             // Count the request as in flight, so that a shutdown keeps the connection open for its answer.
             pending.deferred.promise(stored.id);

@@ -42,6 +42,7 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
     let address = cx.session.source();
     if cx.broker.config.get().is_slave() {
+        // A slave's waits for its master use the concurrency limit of `Peer::Slaves`.
         return cx.run_awaiting_peer(Peer::Slaves, command, move |broker, request| {
             let change = ClientChange {
                 broker,
@@ -61,6 +62,7 @@ pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) -> Resul
     })
 }
 
+/// Handles an envelope on the master.
 pub(crate) fn change_for_slave(
     broker: &Arc<Broker>,
     envelope: &Command,

@@ -73,9 +73,9 @@ impl Edit<'_> {
         // To detect a repeat, create the user in an empty table, and compare its password, type and status with those
         // of the existing user.
         let mut trial_table = Users::default();
-        let already_exists = trial_table.create(&user, is_signed_by_admin).is_ok()
+        let is_repeat = trial_table.create(&user, is_signed_by_admin).is_ok()
             && trial_table.has_same_login(users, &user.username);
-        if !(already_exists && self.allows_repeat) {
+        if !(is_repeat && self.allows_repeat) {
             users.create(&user, is_signed_by_admin)?;
         }
         Ok(())
@@ -150,8 +150,8 @@ impl Edit<'_> {
         Ok(user)
     }
 
-    /// Refuses the name of an ACL 1.0 account in `aclFile`. A new user would shadow that account, and deleting the user
-    /// would reactivate it.
+    /// Refuses the name of a plain (ACL 1.0) account in `aclFile`. A new user would shadow that account, and deleting
+    /// the user would reactivate the account.
     fn refuse_plain_account(&self, name: &str) -> Result<(), UserError> {
         if self.control.has_plain_account(name) {
             return Err(format!(

@@ -29,7 +29,7 @@ pub(super) async fn lock_or_unlock(mut client: Client) -> Option<()> {
         mq_set: vec![MessageQueue::new(DEDUP_TOPIC, client.scenario.name, 0)],
     };
     let request = |code| Command::request(code).with_body(body.to_wire());
-    // The consumer stops relying on the lock before it sends the request, since the broker may release the lock even if
+    // The consumer stops relying on the lock before it asks to unlock, since the broker may release the lock even if
     // the answer is lost.
     if client.one_in(3) {
         client
@@ -47,6 +47,7 @@ pub(super) async fn lock_or_unlock(mut client: Client) -> Option<()> {
     }
     let until_ms = now_ms() + LOCK_LEASE_MS;
     let answer = client.call(request(request::LOCK_BATCH_MQ)).await.ok()?;
+    // Stop here if the broker has not granted the lock.
     LockBatchResponseBody::from_json(&answer.body)
         .unwrap()
         .lock_ok_mq_set

@@ -104,8 +104,8 @@ impl ConsumeStyle {
 }
 
 /// Lets each group consume the topics from which it must still get messages. `PULL_GROUP` pulls. `FILTERED_GROUP` and
-/// `RECREATED_GROUP`, which have mixed pulls and receives (POP) so far, now use only one of the two. All others
-/// receive.
+/// `RECREATED_GROUP`, which have both pulled and received so far, now use only one of the two modes. All other
+/// groups receive.
 async fn drain(mut client: Client) -> Option<()> {
     let model = client.model.clone();
     let model = model.get();
@@ -119,11 +119,10 @@ async fn drain(mut client: Client) -> Option<()> {
             });
             // Skip the topic if nothing is left, or until its last message is due. A message without a due time is in
             // an uncommitted transaction.
-            if undelivered
+            let last_due_ms = undelivered
                 .map(|(_, message)| message.due_ms.unwrap_or(i64::MAX))
-                .max()
-                .is_none_or(|due_ms| due_ms > now_ms())
-            {
+                .max();
+            if last_due_ms.is_none_or(|due_ms| due_ms > now_ms()) {
                 continue;
             }
             if group == PULL_GROUP

@@ -67,7 +67,7 @@ impl Client {
             .try_for_each(|answer| answer.ok().map(drop))
     }
 
-    /// The number of read queues never decreases.
+    /// The topic gets as many read queues as it has ever had write queues, so their number never decreases.
     fn topic_request(&self, topic: &'static str, write_queues: i32) -> Command {
         let mut model = self.model.get();
         let counts = model
@@ -201,8 +201,8 @@ pub(super) async fn set_up(client: Client) -> Option<()> {
             .map(|group| group_request(group, 0)),
     );
     client.call_all(requests).await?;
-    // Start each group at offset 0. Skip this if the scenario adds this broker set to a running cluster: it must then
-    // learn of the groups from the existing set.
+    // Start each group at offset 0. Skip this if the scenario adds this broker set to a running cluster: the new set
+    // must learn of the groups from the existing set.
     if !client.scenario.joins_later {
         let commit_zero = |group| {
             QueueReader {
@@ -223,18 +223,19 @@ pub(super) async fn change_topic(mut client: Client) -> Option<()> {
     let _guard = client.try_lock("topics")?;
     let topic = client.rng.choice(TOPICS)?;
     if topic == RECREATED_TOPIC && client.one_in(4) {
-        let deletion = client
+        let deletion_lock = client
             .model
             .get()
             .actor_state
             .operators
             .deletion_lock
             .clone();
-        let _consumers_paused = deletion.write().await;
+        let _consumers_paused = deletion_lock.write().await;
         client
             .delete_or_purge(topic, RemovalScope::Everything)
             .await;
-        client.rng.bool().then_some(())?;
+        let recreates_now = client.rng.bool();
+        recreates_now.then_some(())?;
     }
     let queues = client.rng.i32(1..=client.scenario.max_queues);
     client

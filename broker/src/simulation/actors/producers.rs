@@ -20,10 +20,12 @@ use crate::simulation::now_ms;
 use crate::simulation::scenario::Selector;
 
 pub(super) const PRODUCER_GROUP: &str = "Producers";
+pub(super) const NO_DELAY_MS: i64 = 0;
 
-/// Every attempt sends the same content.
+/// The content of a message, which every attempt to send it uses.
 #[derive(Clone)]
 pub(super) struct Draft {
+    /// The message's index in the model.
     pub(super) number: usize,
     pub(super) unique_key: String,
     /// For a half message, whether its transaction will commit. `None` for other messages.
@@ -133,8 +135,9 @@ impl Client {
             let message = &mut model.messages[number];
             message.effective_sends -= usize::from(answer.outcome() == Outcome::Refused);
             let answer = answer.ok()?;
-            // After an acknowledgement the broker must deliver the message, unless its transaction will roll back.
-            if commits != Some(false) {
+            let will_roll_back = commits == Some(false);
+            // After an acknowledgement the broker must deliver the message.
+            if !will_roll_back {
                 message.promise = Some(started_ms..=now_ms());
             }
             let header: SendMessageResponse<'_> = answer.header().unwrap();
@@ -161,8 +164,8 @@ impl Client {
         attempt.await
     }
 
-    /// Picks a recent message of the deduplicating topic. Half of the time, considers only those without a promise of
-    /// delivery.
+    /// Picks a recent message of the deduplicating topic. Half of the time, considers only messages that the broker is
+    /// not obliged to deliver.
     fn recent_draft(&mut self) -> Option<Draft> {
         let only_unacknowledged = self.rng.bool();
         let model = self.model.get();
@@ -174,7 +177,7 @@ impl Client {
 }
 
 pub(super) async fn send(mut client: Client) -> Option<()> {
-    let draft = client.draft(0);
+    let draft = client.draft(NO_DELAY_MS);
     client.send(draft).await.map(drop)
 }
 
@@ -198,7 +201,7 @@ pub(super) async fn send_changed(mut client: Client) -> Option<()> {
             .draft_for(DEDUP_TOPIC, DELAY_LEVELS_MS[0])
             .with_property(property::DELAY, 1)
     } else {
-        client.draft_for(DEDUP_TOPIC, 0)
+        client.draft_for(DEDUP_TOPIC, NO_DELAY_MS)
     };
     client
         .attempt_send(&Draft {
@@ -220,7 +223,7 @@ pub(super) async fn send_with_delay_level(mut client: Client) -> Option<()> {
 
 pub(super) async fn send_with_priority(mut client: Client) -> Option<()> {
     let priority = client.rng.i32(0..6);
-    let mut draft = client.draft(0);
+    let mut draft = client.draft(NO_DELAY_MS);
     let Draft { number, topic, .. } = draft;
     // Remove the sharding key, so that the priority alone determines the queue.
     draft.properties.clear();
@@ -230,9 +233,9 @@ pub(super) async fn send_with_priority(mut client: Client) -> Option<()> {
         .await?;
     let model = client.model.get();
     // The queue id must be the priority, capped at the last queue, for one of the queue counts that the topic has had.
-    let mut counts = model.actor_state.operators.write_queues[topic].iter();
+    let mut queue_counts = model.actor_state.operators.write_queues[topic].iter();
     assert!(
-        counts.any(|count| stored.queue_id == priority.min(count - 1)),
+        queue_counts.any(|count| stored.queue_id == priority.min(count - 1)),
         "the queue of message {number}"
     );
     Some(())
@@ -258,7 +261,7 @@ pub(super) async fn send_and_recall(mut client: Client) -> Option<()> {
         }
     }
     client.pause_up_to(4_000).await;
-    // Reconnect only if necessary: a former master forwards the requests to its successor.
+    // Keep an open connection even after a failover, because a former master forwards requests to its successor.
     if client.connection.is_closed() {
         client = client.reconnect().await?;
     }

@@ -1,6 +1,6 @@
 //! The pull consumers. Like stock consumers they pull, commit offsets, and send failed messages back for a retry.
 //!
-//! Meanwhile an operator deletes and recreates `RECREATED_TOPIC` and `RECREATED_GROUP`, and moves `PULL_GROUP` back.
+//! Meanwhile an operator deletes and recreates `RECREATED_TOPIC` and `RECREATED_GROUP`, and rewinds `PULL_GROUP`.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ pub(super) type RunningOffsets = BTreeMap<(String, i32), i64>;
 #[derive(Clone, Copy)]
 enum Resume {
     AtStoredOffset,
-    /// It has kept running, and comes on a new connection with the offset that it had.
+    /// The consumer has kept running, and continues on a new connection at its offset in `RunningOffsets`.
     FromMemory,
 }
 
@@ -95,7 +95,7 @@ impl Client {
             if !starts_at_end(group, topic) {
                 return Some(0);
             }
-            // Give up on a slave: standard consumers query the max offset only from a master.
+            // Give up if the broker is a slave: stock consumers query the max offset only from a master.
             was_at_master.then_some(())?;
             self.log_event(format!("{group} starts at the end of queue {queue_id}"));
             let end = GetMaxOffsetRequest {
@@ -170,9 +170,9 @@ impl Client {
         } = reader;
         let _guard = self.try_lock(&format!("{group} {topic} {queue_id}"))?;
         // Keep the simulated operator from deleting the topic while it is being consumed.
-        let deletion = self.model.get().actor_state.operators.deletion_lock.clone();
+        let deletion_lock = self.model.get().actor_state.operators.deletion_lock.clone();
         let _deletion_guard = if topic == RECREATED_TOPIC {
-            Some(deletion.try_read().ok()?)
+            Some(deletion_lock.try_read().ok()?)
         } else {
             None
         };
@@ -182,7 +182,7 @@ impl Client {
             Resume::AtStoredOffset => self.start_offset(reader).await?,
             Resume::FromMemory => {
                 let offset = *self.model.get().actor_state.running_offsets.get(&queue)?;
-                // A consumer's periodic commit shows the broker that this is no tool.
+                // Send a consumer's periodic commit. It is one-way, so the broker does not take it for a tool's.
                 self.oneway(reader.commit_request(offset))?;
                 offset
             }
@@ -275,7 +275,8 @@ pub(super) async fn pull(mut client: Client) -> Option<()> {
     pull_from_any_queue(client, group, Resume::AtStoredOffset).await
 }
 
-/// As `pull`, for a consumer that has outlived whatever has happened to its broker and its topic.
+/// As `pull`, for a consumer that keeps its offset in memory, even if its broker has restarted or its topic has been
+/// recreated meanwhile.
 pub(super) async fn pull_on(mut client: Client) -> Option<()> {
     let client = client.with_dedicated_connection().await?;
     let connection = client.connection.clone();
@@ -293,8 +294,8 @@ async fn pull_from_any_queue(
     let topic = client
         .rng
         .choice([DEDUP_TOPIC, RECREATED_TOPIC, &retry_topic])?;
-    let queues = client.read_queue_count(topic).await?;
-    let queue_id = client.rng.choice(0..queues)?;
+    let queue_count = client.read_queue_count(topic).await?;
+    let queue_id = client.rng.choice(0..queue_count)?;
     let reader = QueueReader {
         group,
         topic,

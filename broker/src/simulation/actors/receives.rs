@@ -198,13 +198,13 @@ impl Client {
             ..Default::default()
         };
         let (started_ms, purged_below) = (now_ms(), self.purged_below(topic));
-        let stalled_before = self.stalled_ms();
+        let stalled_ms_before = self.stalled_ms();
         let answer = self
             .call(consumer.with_proxy_fields(Command::request_with(request::POP_MESSAGE, &header)))
             .await;
         // The answer must be on time. Time in which the simulation paused the broker does not count.
         let late_ms =
-            now_ms() - started_ms - header.poll_time - (self.stalled_ms() - stalled_before);
+            now_ms() - started_ms - header.poll_time - (self.stalled_ms() - stalled_ms_before);
         assert!(
             late_ms <= consumer.deadline_slack_ms(),
             "a receive of {group} is answered {late_ms} ms after its deadline"
@@ -290,17 +290,17 @@ impl Client {
             queue_id: record.queue_id(),
             message_group,
         };
-        let at = record.physical_offset();
-        let last = self
+        let log_offset = record.physical_offset();
+        let previous_offset = self
             .model
             .get()
             .actor_state
             .receives
             .last_in_order
-            .insert(ordering_key, at);
+            .insert(ordering_key, log_offset);
         assert!(
-            last <= Some(at),
-            "the message at {at} comes after that at {last:?}"
+            previous_offset <= Some(log_offset),
+            "the message at {log_offset} is delivered after the one at {previous_offset:?}"
         );
     }
 
@@ -320,6 +320,7 @@ impl Client {
             }
             self.pause_up_to(if consumer.auto_renews { 4_000 } else { 500 })
                 .await;
+            // One message in six is abandoned, and one in six is retried. The others are acknowledged.
             match self.rng.u8(..6) {
                 // Abandon the message. A renewed lease ends with the consumer, and any other expires by itself.
                 0 if consumer.auto_renews => {
@@ -329,10 +330,11 @@ impl Client {
                 0 => return None,
                 1 => {
                     self.release_lease(&delivery);
+                    let retry_delay_ms = 100;
                     return self
                         .call(consumer.change_invisible_request(
                             &delivery.handle,
-                            100,
+                            retry_delay_ms,
                             Some("retry"),
                         ))
                         .await
@@ -416,8 +418,8 @@ impl Client {
         Some(())
     }
 
-    /// Runs a consumer until it shuts down. It needs a dedicated connection, because the broker renews its messages for
-    /// as long as that connection is open.
+    /// Runs a consumer: a flaky one for one batch, a reliable one until a receive fails. It needs a dedicated
+    /// connection, because the broker renews its messages for as long as that connection is open.
     async fn run_consumer(mut self, consumer: Consumer) -> Option<()> {
         let mut receiver = self.with_dedicated_connection().await?;
         while self

@@ -15,13 +15,14 @@ use crate::simulation::model::{DEDUP_TOPIC, Model, number_of};
 use crate::simulation::{Shared, now_ms};
 use crate::transaction::Producers;
 
-use super::producers::{Draft, PRODUCER_GROUP};
+use super::producers::{Draft, NO_DELAY_MS, PRODUCER_GROUP};
 
 /// The message property that holds a transaction's index among all transactions of the same message.
 const TRANSACTION_INDEX_PROPERTY: &str = "transaction";
 
 /// A stored half message, or the copy that the broker appends when it checks the transaction.
 pub(super) struct HalfMessage {
+    /// The message's index in the model.
     number: usize,
     commits: bool,
     log_offset: i64,
@@ -57,8 +58,8 @@ impl Client {
         let number = draft.number;
         let index = {
             let message = &mut self.model.get().messages[number];
-            // On the message's first transaction, clear its due time, which tells the model that it must not be
-            // delivered. `record_decision` sets the time at the first commit.
+            // Without a due time, the model forbids the message's delivery. So its first transaction clears that time,
+            // and `record_decision` sets it at the first commit.
             if message.transaction_will_commit.is_empty() {
                 message.due_ms = None;
             }
@@ -108,7 +109,7 @@ impl Client {
 }
 
 pub(super) async fn send(mut client: Client) -> Option<()> {
-    let (draft, commits) = (client.draft(0), !client.one_in(3));
+    let (draft, commits) = (client.draft(NO_DELAY_MS), !client.one_in(3));
     let half = client.begin_transaction(&draft, commits).await?;
     match client.rng.u8(..3) {
         // End the transaction now. The broker must then refuse the opposite decision.
@@ -138,7 +139,7 @@ pub(super) async fn send(mut client: Client) -> Option<()> {
 /// Opens up to three transactions with the same message. They are ended on arbitrary connections, racing with one more
 /// transaction that commits.
 pub(super) async fn send_duplicates(mut client: Client) -> Option<()> {
-    let draft = client.draft_for(DEDUP_TOPIC, 0);
+    let draft = client.draft_for(DEDUP_TOPIC, NO_DELAY_MS);
     let draft = draft.clone().with_property(DEDUP_ID, draft.number);
     let decisions = Vec::from_iter((0..client.rng.u8(1..=3)).map(|_| client.one_in(4)));
     let open = join_all(
@@ -158,7 +159,8 @@ pub(super) async fn send_duplicates(mut client: Client) -> Option<()> {
             });
         }
     }
-    let retry = client.begin_transaction(&draft, true).await?;
+    let commits = true;
+    let retry = client.begin_transaction(&draft, commits).await?;
     client.pause_up_to(200).await;
     client.end_transaction(&retry)
 }

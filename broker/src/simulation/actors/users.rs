@@ -105,11 +105,12 @@ impl Client {
     }
 }
 
+/// Deletes a recent user or creates a new one, and then checks the logins of the recent users.
 pub(super) async fn change(mut client: Client) -> Option<()> {
     (client.scenario.access == Access::Users).then_some(())?;
     let count = client.model.get().actor_state.users.len();
-    let first = count.saturating_sub(RECENT_USERS);
-    match client.rng.choice(first..count) {
+    let first_recent = count.saturating_sub(RECENT_USERS);
+    match client.rng.choice(first_recent..count) {
         Some(number)
             if matches!(
                 client.user_state(number),
@@ -120,7 +121,11 @@ pub(super) async fn change(mut client: Client) -> Option<()> {
         }
         _ => client.create_user().await,
     };
-    client.reconnect().await?.check_logins_from(first).await
+    client
+        .reconnect()
+        .await?
+        .check_logins_from(first_recent)
+        .await
 }
 
 pub(in crate::simulation) async fn log_in_all(client: Client) -> Option<()> {

@@ -35,8 +35,8 @@ impl Ageing<'_> {
         let segments = self.broker_set().archive.get().segments_of(TOPIC);
         // Choose among the segments that start in the deleted part of the commit log, and the first one after them.
         let log_start = self.broker_set().model.get().expiry.log_offset;
-        let count = 1 + segments.partition_point(|segment| segment.from < log_start);
-        let Some(segment) = self.rng.choice(segments.into_iter().take(count)) else {
+        let candidate_count = 1 + segments.partition_point(|segment| segment.from < log_start);
+        let Some(segment) = self.rng.choice(segments.into_iter().take(candidate_count)) else {
             return;
         };
         let name = self.broker_set().archive.get().object_name(TOPIC, &segment);
@@ -69,7 +69,8 @@ impl Ageing<'_> {
     /// Damages the journal record that lists `segment`, and runs the journal repair. Returns false if no such record is
     /// found in the log.
     fn damage_journal_record(&mut self, segment: &Segment) -> bool {
-        // The audit would take a record that is damaged before it has read it for a gap in the journal's queue.
+        // Damage only a record that the audit has already read. Otherwise the audit would report a gap in the journal's
+        // queue.
         let audited_end = self.broker_set().audit.position() as u64;
         let host = &mut self.broker_set().hosts[0];
         let Some(at) = find_listing_record(host, segment).filter(|at| *at < audited_end) else {
@@ -102,7 +103,8 @@ impl Ageing<'_> {
     /// readers now skip. Messages that are still in every replica's log must stay readable.
     fn accept_loss(&mut self, segment: &Segment) {
         let lost_before = self.reported_lost_count();
-        let required = Vec::from_iter(self.model.messages.iter().map(Message::must_be_readable));
+        let required_before =
+            Vec::from_iter(self.model.messages.iter().map(Message::must_be_readable));
         let log_start = self.broker_set().model.get().expiry.log_offset;
         // At most the segment's messages that have left the log are lost, plus any that failed sends may have stored.
         let max_lost = self
@@ -111,7 +113,7 @@ impl Ageing<'_> {
             + self.model.failed_sends;
         self.adopt_archive();
         // Pull every message. Those that had to be readable before the loss, and are skipped now, give the lower bound.
-        let readings = self.read_until_settled().into_iter().zip(required);
+        let readings = self.read_until_settled().into_iter().zip(required_before);
         let skipped = readings
             .filter(|(reading, was_required)| *was_required && *reading == ReadOutcome::Skipped)
             .count();

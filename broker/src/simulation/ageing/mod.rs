@@ -50,7 +50,8 @@ pub(super) fn run(world: &mut World, set_index: usize) {
     } else {
         LOCAL_HOURS
     });
-    for _ in 0..if uses_archive { EPISODES } else { 1 } {
+    let episodes = if uses_archive { EPISODES } else { 1 };
+    for _ in 0..episodes {
         ageing.send();
         // Choices 4 to 7 need an archive.
         match ageing.rng.u8(..if uses_archive { 8 } else { 4 }) {

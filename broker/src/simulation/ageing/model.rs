@@ -32,9 +32,10 @@ pub(super) enum ReadOutcome {
 #[derive(Debug)]
 pub(super) struct Message {
     pub(super) position: Position,
+    /// By `time_with_jumps_ms`.
     sent_ms: i64,
-    /// When the message became eligible for expiry, by [`now_ms`]. That is the clock of the grace period in which
-    /// expired messages can still be recovered.
+    /// When the message became eligible for expiry, by [`now_ms`]. The grace period, in which expired messages can
+    /// still be recovered, runs on that clock too.
     expired_ms: Option<i64>,
     /// Whether an operator has accepted the loss of this message.
     is_lost: bool,
@@ -125,10 +126,10 @@ impl RetentionModel {
         }
     }
 
-    pub(super) fn mark_lost(&mut self, log: &Range<i64>) -> usize {
+    pub(super) fn mark_lost(&mut self, log_range: &Range<i64>) -> usize {
         let mut count = 0;
         for message in &mut self.messages {
-            if log.contains(&message.position.log_offset) {
+            if log_range.contains(&message.position.log_offset) {
                 message.is_lost = true;
                 count += 1;
             }

@@ -13,7 +13,7 @@ use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, name, perm};
 
 use crate::simulation::actors::INSPECTOR_GROUP;
-use crate::simulation::client::Client;
+use crate::simulation::client::{Answer, Client};
 
 use super::model::{Position, ReadOutcome};
 
@@ -80,7 +80,9 @@ pub(super) async fn read_all(client: Client, positions: Vec<Position>) -> Option
             .map(|position| read(&client, position)),
     )
     .await;
-    client.is_at_master().then_some(())?;
+    if !client.is_at_master() {
+        return None;
+    }
     outcomes.into_iter().collect()
 }
 
@@ -95,10 +97,10 @@ async fn read(client: &Client, position: Position) -> Option<ReadOutcome> {
         subscription: Some("*"),
         ..PullMessageRequest::default()
     };
-    let answer = client
+    let Answer(answer_if_connected) = client
         .call_with_header(request::PULL_MESSAGE, &header)
-        .await
-        .0?;
+        .await;
+    let answer = answer_if_connected?;
     let mut records = split_records(answer.body.clone());
     if records.any(|record| record.unwrap().physical_offset() == position.log_offset) {
         return Some(ReadOutcome::Found);

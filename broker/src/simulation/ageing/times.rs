@@ -51,6 +51,7 @@ impl Ageing<'_> {
         let Some(host) = self.broker_set().pick_victim() else {
             return;
         };
+        // Two out of three steps go forward.
         let by_ms = self.long_step_ms() * self.rng.choice([1, 1, -1]).unwrap();
         self.step_clock(host, by_ms);
         if self.rng.bool() {

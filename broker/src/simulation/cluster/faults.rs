@@ -11,8 +11,8 @@ use crate::simulation::{log_event, now_ms};
 use super::model::{CatalogLoss, NEVER_MS};
 use super::{ClusterRun, DELETE, SETS};
 
-/// Long enough to exceed two time limits: how long a broker waits for the catalog before it serves without it, and the
-/// grace period of a deleted topic's tombstone.
+/// Long enough to exceed two time limits: a broker's wait for the catalog, after which it serves without the catalog,
+/// and the grace period of a deleted topic's tombstone.
 const MAX_OUTAGE_MS: i64 = 20_000;
 
 pub(super) type Fault = fn(&mut ClusterRun);

@@ -24,8 +24,8 @@ fn kind_of(key: &str) -> Kind {
 /// Chooses the entries of the new catalog, as values by key. `existing` is what the name servers hold now.
 ///
 /// - If no set has applied a catalog yet, the first set's local settings (`own`) are taken.
-/// - Otherwise the catalog is being rebuilt, and the newest of `existing` and the sets' copies of it is taken, without
-///   its tombstones.
+/// - Otherwise the catalog is being rebuilt. The newest version is taken, whether that is `existing` or a set's copy,
+///   without its tombstones.
 fn newest_values(sets: &[SetSettings], existing: &Content) -> BTreeMap<String, Opaque> {
     let value_of = |entry: &Entry| (entry.key.clone(), entry.value.clone());
     let newest = sets
@@ -119,6 +119,7 @@ pub(super) async fn init(masters: &[Operator], id: &str) -> Option<()> {
             .fold(existing.version.revision, i64::max);
         let version = Version::new(id.to_owned(), highest + 1);
         let values = newest_values(&sets, &existing).into_iter();
+        // An entry that is staged with `ABSENT` gets the revision of `version`.
         let entries = values
             .map(|(key, value)| Entry::new(key, ABSENT, value))
             .collect();

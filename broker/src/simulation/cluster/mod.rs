@@ -52,6 +52,7 @@ impl Operator {
     }
 }
 
+/// A task of an operator. It yields `None` if it has failed.
 type Work = fn(Operator) -> BoxFuture<'static, Option<()>>;
 
 const READ: Work = |operator| async move { operator.read_all().await.map(drop) }.boxed();
@@ -104,8 +105,8 @@ impl ClusterRun {
     fn set_up(&mut self) {
         let scenarios = Scenario::choose_cluster(&mut self.world.rng);
         self.world.start_name_servers(&scenarios);
-        let (early, late) = scenarios.split_at(self.world.rng.usize(1..=SETS));
-        early
+        let (before_init, after_init) = scenarios.split_at(self.world.rng.usize(1..=SETS));
+        before_init
             .iter()
             .for_each(|scenario| self.world.add_set(*scenario));
         self.retry_at_master(0, |operator| {
@@ -126,7 +127,8 @@ impl ClusterRun {
             .boxed()
         });
         self.finish_init();
-        late.iter()
+        after_init
+            .iter()
             .for_each(|scenario| self.world.add_set(*scenario));
         for set in 0..SETS {
             self.retry_at_master(set, |operator| {
@@ -209,20 +211,20 @@ impl ClusterRun {
                     .into_iter()
                     .map(|(set, host)| run.connect_operator(set, host)),
             );
-            let mut found =
+            let mut answers =
                 run.wait_for(join_all(operators.into_iter().map(|operator| async move {
                     operator.await?.settled_values().await
                 })));
             // Succeed only if every broker answered with the same values, so that one entry is left.
-            found.dedup();
-            found.pop().flatten().filter(|_| found.is_empty())
+            answers.dedup();
+            answers.pop().flatten().filter(|_| answers.is_empty())
         });
         for (setting, value) in Setting::all(self.world.sets[0].scenario.access)
             .into_iter()
             .zip(values)
         {
-            // All faults are over, so require the writes of the entire run to be applied. `NEVER_MS` lies after its
-            // end.
+            // All faults are over, so require the writes of the entire run to be applied: the horizon `NEVER_MS` lies
+            // after the run's end.
             let possible = self.model.get().possible_values(setting, NEVER_MS);
             assert!(
                 possible.contains(&value),
@@ -235,9 +237,9 @@ impl ClusterRun {
         for set in 0..SETS {
             self.retry_at_master(set, |mut operator| {
                 async move {
-                    // If a set missed a topic's deletion and then stored messages in it, it does not delete them. It
-                    // closes the topic and asks the operator to run `cluster join`, which keeps the topic. Do that
-                    // here.
+                    // A set that has missed a topic's deletion, and then stored messages in the topic, does not delete
+                    // them. The set closes the topic and asks the operator to run `cluster join`, which keeps the
+                    // topic. Run that command here.
                     if operator
                         .membership()
                         .await?
@@ -247,6 +249,7 @@ impl ClusterRun {
                     {
                         operator.join().await?;
                     }
+                    // Resume the set, in case it is drained.
                     operator
                         .change(
                             Setting::Drained(operator.client.scenario.name),
@@ -270,7 +273,7 @@ impl ClusterRun {
         }
     }
 
-    /// Makes a set miss a topic deletion, and then sends to it. The send comes after the tombstone's grace period.
+    /// Makes a set miss a topic deletion, and then sends to that set after the tombstone's grace period.
     /// Random faults rarely produce this case, and later deletions would hide its effects.
     fn simulate_missed_deletion(&mut self) {
         let set = self.any_set();
@@ -406,9 +409,9 @@ impl ClusterRun {
         let set = &self.world.sets[set];
         let host = &set.hosts[host];
         let (mut model, network) = (self.model.get(), self.world.network.get());
+        // After a restart, the recorded term belongs to an earlier process and is ignored.
         let previous_term = model
             .terms
-            // After a restart, the recorded term belongs to an earlier process and is ignored.
             .remove(&host.node())
             .filter(|term| term.starts == host.start_count);
         if !host.is_up() {
@@ -431,7 +434,7 @@ impl ClusterRun {
                 started_ms
             } else if previous_term.is_none() && reaches_catalog {
                 // A slave that has just started needs only what its master has applied. Even that is required only if
-                // it reaches the name servers: with an empty store, it cannot otherwise know that a catalog exists.
+                // the slave reaches the name servers: with an empty store, it cannot otherwise know of the catalog.
                 let master = set
                     .master()
                     .and_then(|master| model.terms.get(&set.hosts[master].node()));

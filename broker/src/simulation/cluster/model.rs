@@ -1,5 +1,5 @@
 //! The expected state of the cluster simulation. From the answers that operators and producers got, it derives which
-//! settings a broker may report and which messages must survive.
+//! settings a broker may report and which messages must survive. The parent module defines *term* and *horizon*.
 
 use std::collections::BTreeMap;
 

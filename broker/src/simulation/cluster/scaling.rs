@@ -35,7 +35,8 @@ const READER: QueueReader<'static> = QueueReader {
     topic: TOPIC,
     queue_id: 0,
 };
-/// Maximum duration of a transaction. Most then outlast the broker's transaction check interval.
+/// Maximum duration of a transaction. With this value, most transactions outlast the broker's transaction check
+/// interval.
 const MAX_OPEN_MS: i64 = 30_000;
 const MAX_DELAY_MS: i64 = 15_000;
 
@@ -95,16 +96,18 @@ impl ClusterRun {
 impl Operator {
     /// Creates the topic and the group, sends two timed messages, and opens two transactions.
     async fn send_pending_messages(mut self) -> Option<()> {
+        let (arbitrary_setting, start_offset) = (0, 0);
         for request in [
             topic_request(TOPIC),
-            group_request(READER.group, 0),
-            READER.commit_request(0),
+            group_request(READER.group, arbitrary_setting),
+            READER.commit_request(start_offset),
         ] {
             self.client.call(request).await.ok()?;
         }
         for _ in 0..2 {
             let delay_ms = self.client.rng.i64(1..MAX_DELAY_MS).to_string();
-            self.send_numbered(0, &[("TIMER_DELAY_MS", &delay_ms)])
+            let no_flags = 0;
+            self.send_numbered(no_flags, &[("TIMER_DELAY_MS", &delay_ms)])
                 .await?;
             self.begin_transaction().await?;
         }
@@ -218,22 +221,23 @@ impl Operator {
     }
 
     async fn close_queue_for_sends(self, method: RemovalMethod) -> Option<()> {
-        let name = self.client.scenario.name;
+        let set_name = self.client.scenario.name;
         match method {
             RemovalMethod::Resize => {
-                self.edit_entries(|_, topic| topic.sets.get_mut(name).unwrap().write = 0)
+                self.edit_entries(|_, topic| topic.sets.get_mut(set_name).unwrap().write = 0)
                     .await
             }
             RemovalMethod::DrainAndRetire => {
-                self.change(Setting::Drained(name), Setting::PRESENT).await
+                self.change(Setting::Drained(set_name), Setting::PRESENT)
+                    .await
             }
         }
     }
 
     async fn remove_queue(self, method: RemovalMethod) -> Option<()> {
-        let name = self.client.scenario.name;
+        let set_name = self.client.scenario.name;
         self.edit_entries(|set, topic| {
-            topic.leave(name);
+            topic.leave(set_name);
             if let RemovalMethod::DrainAndRetire = method {
                 set.state = SetState::Retired;
             }
@@ -242,13 +246,13 @@ impl Operator {
     }
 
     async fn edit_entries(&self, edit: impl FnOnce(&mut SetEntry, &mut TopicEntry)) -> Option<()> {
-        let name = self.client.scenario.name;
+        let set_name = self.client.scenario.name;
         let content = self.read_catalog().await?;
-        let mut set = content.get(name).unwrap()?;
+        let mut set = content.get(set_name).unwrap()?;
         let mut topic = content.get(TOPIC).unwrap()?;
         edit(&mut set, &mut topic);
         let mut edits = Edits::default();
-        edits.set(name, &set);
+        edits.set(set_name, &set);
         edits.set(TOPIC, &topic);
         for proposal in content.proposals(edits) {
             self.catalog.propose(&proposal).await.ok()?;

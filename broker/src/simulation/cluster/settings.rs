@@ -26,9 +26,12 @@ use super::topics::{PERMANENT_TOPIC, topic_request};
 
 /// A consumer group that is deleted and recreated, and must keep its offsets.
 pub(super) const GROUP: &str = "Watched";
+/// The key that `Setting::BrokerKey` writes.
 const KEY: &str = "maxOffsets";
 const FILTER: &str = "chosen";
 const FILTER_VERSIONS: i64 = 4;
+const MODULE_BYTES: usize = 600;
+/// The filter parameter that `Setting::Attachment` writes.
 const PARAMETER: &str = "value";
 /// Written values start here. Some settings are quotas, and these values are too high to throttle anything.
 const FIRST_VALUE: i64 = 1_000_000;
@@ -180,7 +183,7 @@ impl Operator {
             },
         );
         self.client
-            .call(deploy.with_body(vec![version as u8; 600]))
+            .call(deploy.with_body(vec![version as u8; MODULE_BYTES]))
             .await
             .ok()?;
         let mut attachment = FilterAttachment::default();
@@ -252,7 +255,7 @@ impl Operator {
             .then_some(())
     }
 
-    /// Returns `None` if the broker is not serving requests.
+    /// Returns `None` if the broker is not serving requests, and `Setting::ABSENT` if the setting is unset.
     async fn read(&self, setting: Setting) -> Option<i64> {
         let client = &self.client;
         let read_topic =
@@ -353,9 +356,10 @@ impl Operator {
         values
     }
 
-    /// Panics unless the history of writes allows a read to return `value` at the broker's horizon.
+    /// Panics unless the history of writes allows a read to return `value`. The broker must show all writes that were
+    /// acknowledged before a certain time, its *horizon*.
     ///
-    /// `term` is the one in which the read started. If it has ended, no write is required to be visible.
+    /// `term` is the broker's term in its role when the read started. If that term has ended, no write has to show.
     pub(super) fn check(&self, setting: Setting, value: i64, term: Option<RoleTerm>) {
         let (model, node) = (self.model.get(), self.client.node());
         let possible = model.possible_values(setting, model.horizon_ms(node, term));

@@ -2,7 +2,7 @@
 //! sends to them, and checks that the right messages survive.
 //!
 //! A broker may rightly accept a message for a topic that was just deleted. The checks allow for that with the broker's
-//! horizon.
+//! horizon. The parent module defines *horizon* and *term*.
 
 use std::collections::BTreeSet;
 
@@ -85,16 +85,16 @@ impl Operator {
     /// Deletes a random topic: on the connected set only, or on all sets by a tombstone.
     pub(super) async fn delete_topic(mut self) -> Option<()> {
         let topic = self.client.rng.choice(TRANSIENT_TOPICS)?;
-        let set = self.client.one_in(3).then_some(self.client.scenario.name);
+        let only_set = self.client.one_in(3).then_some(self.client.scenario.name);
         let mut request =
             Command::request(request::DELETE_TOPIC_IN_BROKER).with_ext("topic", topic);
-        if set.is_none() {
+        if only_set.is_none() {
             request.ext.push(TOMBSTONE_FIELD, "true");
         }
         let index = self.model.get().deletions.len();
         self.model.get().deletions.push(Deletion {
             topic,
-            set,
+            set: only_set,
             attempt: Attempt::begin(),
         });
         let outcome = self.client.call(request).await.outcome();

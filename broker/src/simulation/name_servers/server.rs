@@ -41,8 +41,8 @@ pub(in crate::simulation) struct NameServer {
 struct Process {
     runtime: Runtime,
     server: InMemory,
-    /// The time that the runtime's clock should show. It runs ahead a little while messages are exchanged, and stays
-    /// behind during a pause.
+    /// The time that the runtime's clock should show. The clock gets slightly ahead of this time when messages are
+    /// exchanged, and falls behind during a pause.
     due: Instant,
 }
 
@@ -94,7 +94,7 @@ impl NameServer {
         Config::load(&sources).unwrap()
     }
 
-    /// Does nothing if it is running.
+    /// Does nothing if the server is running.
     pub(in crate::simulation) fn start(&mut self) {
         if self.process.is_some() {
             return;
@@ -132,25 +132,25 @@ impl NameServer {
         });
     }
 
-    /// Gives it the condition of the machine that it shares with a broker.
+    /// Applies the faults of the machine that this server shares with a broker.
     pub(in crate::simulation) fn set_condition(&mut self, sync_delay: Duration, is_paused: bool) {
         *self.sync_delay.get() = sync_delay;
         self.is_paused = is_paused;
     }
 
-    /// Lets a tick pass, in which it gets no messages.
+    /// Lets a tick pass, in which the server gets no messages.
     pub(super) fn advance(&mut self, tick: Duration) {
         let Some(process) = &mut self.process else {
             return;
         };
-        let start = process.due;
+        let tick_start = process.due;
         process.due += tick;
         if self.is_paused {
             return;
         }
         let _span = tracing::info_span!("name server", id = self.endpoint).entered();
         process.runtime.block_on(async {
-            tokio::time::advance(start.saturating_duration_since(Instant::now())).await;
+            tokio::time::advance(tick_start.saturating_duration_since(Instant::now())).await;
             sleep_until(process.due).await;
         });
         match process.server.ending() {
@@ -164,11 +164,11 @@ impl NameServer {
         }
     }
 
-    /// Lets it handle the messages that have arrived.
+    /// Lets the server handle the messages that have arrived.
     pub(super) fn run_until_idle(&self) {
         if let Some(process) = self.process.as_ref().filter(|_| !self.is_paused) {
             let _span = tracing::info_span!("name server", id = self.endpoint).entered();
-            // A paused clock moves only when all tasks are idle.
+            // The runtime's simulated clock moves only when all tasks are idle.
             process
                 .runtime
                 .block_on(async { sleep(Duration::from_millis(1)).await });
@@ -188,7 +188,8 @@ impl NameServer {
 
     pub(in crate::simulation) fn cut_power(&mut self, rng: &mut Rng) {
         self.network.get().unplug(self.endpoint);
-        self.restore(self.disk.cut(|| rng.bool()));
+        let keeps_unsynced_change = || rng.bool();
+        self.restore(self.disk.cut(keeps_unsynced_change));
     }
 
     pub(in crate::simulation) fn wipe(&mut self) {
@@ -199,6 +200,7 @@ impl NameServer {
         disk_after_kill(&self.disk)
     }
 
+    /// Ends the process. The next `start` uses `disk`.
     pub(in crate::simulation) fn restore(&mut self, disk: SimulatedDisk) {
         self.end_process();
         self.disk = disk;

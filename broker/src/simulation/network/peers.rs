@@ -1,5 +1,5 @@
-//! The network as one broker sees it. Most calls go through the real client. Those that a starting broker waits for
-//! with its thread are answered at once, from the state of the other server.
+//! The network as one broker sees it. Most calls go through the real client. The calls for which a starting broker
+//! blocks its thread are answered at once, from the state of the other server.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -71,7 +71,7 @@ impl SimulatedPeers {
         }
     }
 
-    /// Reads the state of a name server at once. A starting broker waits for such answers with its thread.
+    /// Reads the state of a name server at once. A starting broker blocks its thread until it has such an answer.
     fn ask_name_server<T: Send + 'static>(
         &self,
         server: Target<'_>,
@@ -193,28 +193,31 @@ impl Peers for SimulatedPeers {
                 io::ErrorKind::ConnectionRefused.into()
             )));
         };
-        let (client_end, server_end) = tokio::io::duplex(8 << 10);
-        let (slave, master_node) = (self.local_node, endpoint_of(address));
+        let (slave_end, master_end) = tokio::io::duplex(8 << 10);
+        let (slave_node, master_node) = (self.local_node, endpoint_of(address));
         let link = |pipe, incoming| -> LogStream {
             Box::new(Link {
                 pipe,
-                ends: (slave, master_node),
+                ends: (slave_node, master_node),
                 incoming,
                 network: self.network.clone(),
             })
         };
         let port = self.network.get().next_connection_number();
-        let peer = ([127, 0, 0, 1 + self.local_node as u8], port).into();
-        let opened = std::future::ready(Ok(link(server_end, (slave, master_node))));
+        let slave_address = ([127, 0, 0, 1 + self.local_node as u8], port).into();
+        let opened = std::future::ready(Ok(link(master_end, (slave_node, master_node))));
         let eviction = UnidentifiedConnections::default().add();
-        let feed = master.replication.clone().feed(opened, peer, eviction);
+        let feed = master
+            .replication
+            .clone()
+            .feed(opened, slave_address, eviction);
         self.network.get().nodes[endpoint_of(address)]
             .as_ref()
             .unwrap()
             .add_feed(feed.boxed());
         Box::pin(std::future::ready(Ok(link(
-            client_end,
-            (master_node, slave),
+            slave_end,
+            (master_node, slave_node),
         ))))
     }
 
@@ -260,7 +263,7 @@ impl Peers for SimulatedPeers {
 /// One end of a replication connection. During a partition nothing arrives, not even the end of the stream.
 struct Link {
     pipe: DuplexStream,
-    /// The caller and the callee.
+    /// The nodes of the slave, which opened the connection, and of the master.
     ends: (usize, usize),
     /// The (from, to) nodes of the bytes that this end reads.
     incoming: (usize, usize),

@@ -1,5 +1,5 @@
-//! A connection to a name server. Its bytes move only when the simulation says so, which makes their order the same in
-//! each run.
+//! A connection to a name server. Its bytes move only when the simulation calls `Wire::carry`, which makes their order
+//! the same in each run.
 
 use futures_util::FutureExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -12,6 +12,7 @@ pub(in crate::simulation) const MAX_DELAY_MS: i64 = 1_500;
 const CAPACITY: usize = 64 << 20;
 
 pub(super) struct Wire {
+    /// The endpoint that has opened the connection.
     pub(super) caller: usize,
     pub(super) callee: usize,
     from_caller: DuplexStream,
@@ -60,8 +61,8 @@ impl Wire {
         }
     }
 
-    /// Moves the waiting bytes in both directions, if the network and the wire allow it. Returns whether anything has
-    /// arrived.
+    /// Moves the waiting bytes in both directions, if the network and the wire allow it. Returns whether bytes have
+    /// arrived or the connection has closed.
     pub(super) fn carry(&mut self, is_reachable: bool) -> bool {
         if matches!(self.condition, Condition::HeldUntil(ms) if ms <= now_ms()) {
             self.condition = Condition::Working;
@@ -88,7 +89,7 @@ impl Wire {
         if has_caller_closed || has_callee_closed || loses_answers {
             self.condition = Condition::Closed;
         }
-        !(requests.is_empty() && answers.is_empty() && self.is_open())
+        !requests.is_empty() || !answers.is_empty() || !self.is_open()
     }
 }
 

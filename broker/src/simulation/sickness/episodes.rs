@@ -15,6 +15,7 @@ use super::{Pattern, block_ports_of};
 
 const SLOW_SYNC: Duration = Duration::from_millis(100);
 const FOREVER_MS: i64 = 1_000_000;
+const SET_INDEX: usize = 0;
 
 /// The test fixture. Initially broker 0 is master, and all three brokers are in sync.
 struct Episode(World);
@@ -23,7 +24,7 @@ impl Episode {
     fn new(mut world: World) -> Self {
         let scenario = Scenario::three_nodes(&mut world.rng);
         world.start_cluster(&[scenario]);
-        world.finish_set_up(0);
+        world.finish_set_up(SET_INDEX);
         world.tick_length = BUSY_TICK;
         let mut episode = Self(world);
         episode.send_for(4_000);
@@ -32,7 +33,7 @@ impl Episode {
     }
 
     fn broker_set(&mut self) -> &mut SimulatedSet {
-        &mut self.0.sets[0]
+        &mut self.0.sets[SET_INDEX]
     }
 
     /// Makes each fsync of `host` take `delay` for the next `for_ms`. `Duration::MAX` makes the disk hang.
@@ -50,7 +51,7 @@ impl Episode {
         let (end_ms, mut last_progress_ms, mut longest_gap_ms) = (now_ms() + ms, now_ms(), 0);
         let mut durable_offset = 0;
         while now_ms() < end_ms {
-            self.0.start_at_master(0, actors::SEND);
+            self.0.start_at_master(SET_INDEX, actors::SEND);
             (0..4).for_each(|_| self.0.tick());
             longest_gap_ms = longest_gap_ms.max(now_ms() - last_progress_ms);
             let set = self.broker_set();
@@ -91,7 +92,7 @@ impl Episode {
     fn finish(mut self) {
         faults::heal_all(self.broker_set());
         self.0.tick_length = QUIET_TICK;
-        self.0.run_final_checks(0);
+        self.0.run_final_checks(SET_INDEX);
     }
 }
 
@@ -172,14 +173,11 @@ fn nothing_changes_for_one_sync_of_2_s_or_when_all_disks_are_slow_or_hang() {
     });
 }
 
-/// Slow syncs with a few quick ones, short stalls, and hangs.
-const PATTERNS: [(Pattern, Duration); 3] = [
-    (Pattern::AllButEvery(10), Duration::from_millis(200)),
-    (Pattern::AfterPause(1_000), Duration::from_millis(800)),
-    (Pattern::AfterPause(4_000), Duration::from_secs(4)),
-];
+const MOSTLY_SLOW: (Pattern, Duration) = (Pattern::AllButEvery(10), Duration::from_millis(200));
+const SHORT_STALLS: (Pattern, Duration) = (Pattern::AfterPause(1_000), Duration::from_millis(800));
+const HANGS: (Pattern, Duration) = (Pattern::AfterPause(4_000), Duration::from_secs(4));
 
-fn sicken_on_and_off(world: World, (pattern, delay): (Pattern, Duration)) {
+fn slow_down_slave_on_and_off(world: World, (pattern, delay): (Pattern, Duration)) {
     let mut episode = Episode::new(world);
     episode.slow_down_some_syncs(1, pattern, delay);
     episode.send_for(25_000);
@@ -193,9 +191,9 @@ fn sicken_on_and_off(world: World, (pattern, delay): (Pattern, Duration)) {
 
 #[test]
 fn a_disk_that_is_sick_on_and_off_leaves_the_set_within_25_s_and_stays_out() {
-    run(0, |world| sicken_on_and_off(world, PATTERNS[0]));
-    run(0, |world| sicken_on_and_off(world, PATTERNS[1]));
-    run(0, |world| sicken_on_and_off(world, PATTERNS[2]));
+    run(0, |world| slow_down_slave_on_and_off(world, MOSTLY_SLOW));
+    run(0, |world| slow_down_slave_on_and_off(world, SHORT_STALLS));
+    run(0, |world| slow_down_slave_on_and_off(world, HANGS));
 }
 
 #[test]
@@ -203,7 +201,7 @@ fn nothing_changes_when_all_disks_stall_again_and_again() {
     run(0, |world| {
         let mut episode = Episode::new(world);
         let version = episode.version();
-        let (pattern, delay) = PATTERNS[1];
+        let (pattern, delay) = SHORT_STALLS;
         (0..3).for_each(|host| episode.slow_down_some_syncs(host, pattern, delay));
         episode.send_for(40_000);
         assert_eq!(episode.version(), version);

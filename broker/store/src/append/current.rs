@@ -27,8 +27,8 @@ impl ActiveFile {
         self.file.base + self.writer.position() as i64
     }
 
-    /// If the writer's memory is a private copy of the file, the written bytes are first saved to the file. If that
-    /// fails, as on a full disk, they are discarded.
+    /// If the writer's memory is a private copy of the file, the written bytes are first saved to the file. If saving
+    /// fails, as on a full disk, the bytes are discarded.
     pub(super) fn publish(&mut self) -> Result<(), Arc<Refusal>> {
         if let Err(error) = self.writer.save() {
             self.writer.rewind(self.writer.region().published());

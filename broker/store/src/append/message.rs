@@ -76,7 +76,7 @@ pub(crate) struct PreparedMessage {
     /// The part of `len` that the seal takes.
     pub(crate) checksum_len: usize,
     pub(crate) body_hash: BodyHash,
-    /// The properties to store instead of the message's own, if those still carry the seal of another record.
+    /// The properties to store instead of the message's own, if the message still has another record's seal.
     pub(crate) cleaned_properties: Option<PropertiesBuf>,
     /// What the dispatcher needs from the properties, so that it need not parse the record. `None` if the message was
     /// refused, or if the dispatcher has to parse the record anyway (delayed messages).
@@ -119,9 +119,9 @@ impl AppendMessage<'_> {
         }
     }
 
-    /// Returns the properties without the seal, which a message carries if an application has consumed it and sends it
-    /// on. Returns `None` if there is no seal. Invalid properties also give `None`, so that `validated_len` sees them
-    /// unchanged and refuses the message.
+    /// Returns the properties without the seal. A message arrives with a seal if an application has consumed the
+    /// message, and sends it on. Returns `None` if there is no seal. Invalid properties also give `None`, so that
+    /// `validated_len` sees them unchanged and refuses the message.
     fn properties_without_seal(&self) -> Option<PropertiesBuf> {
         let texts = [self.properties, self.appended_properties];
         let has_seal = texts

@@ -282,6 +282,7 @@ impl Appender {
             .then_some(locked_at);
 
         let first_outcome = outcomes.len();
+        // `bytes` is the length of the stored records. The other three count messages.
         let (mut done, mut stored, mut bytes, mut refused) = (0, 0, 0, 0);
         let mut has_room = true;
         while let Some(count) = messages_in_first_unit(messages.get(done..).unwrap_or_default()) {
@@ -416,7 +417,7 @@ impl Appender {
         let State {
             current: Some(current),
             queues,
-            written: records,
+            written: recent_records,
             ..
         } = state
         else {
@@ -425,9 +426,9 @@ impl Appender {
         for (message, prepared) in messages.iter().zip(prepared.iter()) {
             let message = &message.with_properties(prepared.cleaned_properties.as_ref());
             let physical_offset = current.next_offset();
-            let next = queues.next_mut(message.topic, message.queue_id);
+            let next_queue_offset = queues.next_mut(message.topic, message.queue_id);
             let in_queue = has_queue_offset(message.sys_flag);
-            let queue_offset = if in_queue { *next } else { 0 };
+            let queue_offset = if in_queue { *next_queue_offset } else { 0 };
             let mut fields = message.fields(prepared.body_hash.crc());
             fields.queue_offset = queue_offset;
             fields.physical_offset = physical_offset;
@@ -441,12 +442,12 @@ impl Appender {
                 "{written:?}"
             );
             current.writer.advance(prepared.len);
-            records.extend(
+            recent_records.extend(
                 prepared
                     .digest
                     .and_then(|digest| RecentRecord::of(&fields, digest, prepared.len)),
             );
-            *next += i64::from(in_queue);
+            *next_queue_offset += i64::from(in_queue);
             outcomes.push(Ok(AppendResult {
                 physical_offset: PhysicalOffset(physical_offset),
                 queue_offset: QueueOffset(queue_offset),
@@ -505,6 +506,7 @@ impl Appender {
         len: usize,
     ) -> Result<(), Option<Arc<Refusal>>> {
         let headroom = self.journal_headroom.load(Ordering::Relaxed);
+        // The amounts that are withheld from this author.
         let (headroom, reserve) = match author {
             Author::Timer if self.timer_may_use_reserve.load(Ordering::Relaxed) => {
                 (headroom / 2, 0)
@@ -521,9 +523,9 @@ impl Appender {
         {
             return Err(refusal);
         }
+        let needed_end = current.next_offset() + (len + headroom + reserve) as i64;
         // The reserve serves to free the oldest file, so it does not apply while the current file is the only one.
-        if current.next_offset() + (len + headroom + reserve) as i64
-            > self.preallocator.space_limit()
+        if needed_end > self.preallocator.space_limit()
             && reserve > 0
             && self.log.min_offset().get() < current.file.base
         {

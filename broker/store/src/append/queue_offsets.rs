@@ -90,7 +90,7 @@ impl QueueOffsets {
         self.topics.keys().map(|topic| topic.to_string()).collect()
     }
 
-    /// Id and next offset of each queue of a topic that has messages.
+    /// Id and next offset of each of the topic's queues that has messages.
     pub(crate) fn of_topic(&self, topic: &str) -> impl Iterator<Item = (i32, i64)> + use<'_> {
         let offsets = self
             .topics
@@ -103,7 +103,8 @@ impl QueueOffsets {
         queues.filter(|(_, next)| *next > 0)
     }
 
-    /// This lowers the queue's next offset if the topic was deleted and created again.
+    /// Sets the queue's next offset to the one after `record`, which is a lower one if the topic was deleted and
+    /// created again.
     pub(crate) fn advance_past(&mut self, record: &RecordRef<'_>) {
         if has_queue_offset(record.sys_flag()) {
             *self.next_mut(record.topic(), record.queue_id()) =

@@ -45,7 +45,8 @@ pub enum ReplicaAppended {
 }
 
 impl ReplicaAppended {
-    fn at(self, at: PhysicalOffset) -> Result<Appended, ReplicaError> {
+    /// Turns the results that mean a wrong offset `at` into an error.
+    fn into_result(self, at: PhysicalOffset) -> Result<Appended, ReplicaError> {
         match self {
             Self::All { .. } => Ok(Appended::All),
             Self::Waiting(ticket) => Ok(Appended::Waiting(ticket)),
@@ -161,10 +162,11 @@ impl Appender {
             let at = at.plus(whole as i64);
             return Err(ReplicaError::CutShort { at });
         }
-        let (mut chunks, mut done) = (Vec::new(), 0);
-        while let Some(rest) = bytes.get(done..).filter(|rest| !rest.is_empty()) {
-            let chunk = FileChunk::parse_first(at.get() + done as i64, rest, self.log.file_size())?;
-            done += chunk.bytes.len();
+        let (mut chunks, mut parsed_len) = (Vec::new(), 0);
+        while let Some(rest) = bytes.get(parsed_len..).filter(|rest| !rest.is_empty()) {
+            let chunk =
+                FileChunk::parse_first(at.get() + parsed_len as i64, rest, self.log.file_size())?;
+            parsed_len += chunk.bytes.len();
             chunks.push(chunk);
         }
         for chunk in chunks {
@@ -178,8 +180,9 @@ impl Appender {
                 self.log.recent_records.add(&mut recent);
                 chunk.update_queue_offsets(queues, last_timestamp)
             };
-            if let waiting @ Appended::Waiting(_) =
-                self.append_bytes(at, chunk.bytes, on_written)?.at(at)?
+            if let waiting @ Appended::Waiting(_) = self
+                .append_bytes(at, chunk.bytes, on_written)?
+                .into_result(at)?
             {
                 return Ok(waiting);
             }
@@ -212,7 +215,7 @@ impl Appender {
             record.iter().for_each(|record| queues.advance_past(record));
             last_timestamp
         };
-        self.append_bytes(at, bytes, on_written)?.at(at)
+        self.append_bytes(at, bytes, on_written)?.into_result(at)
     }
 
     /// Appends raw bytes of one file of the master's log, without validating them or updating queue offsets.
@@ -250,19 +253,20 @@ impl Appender {
         }
         match self.ensure_replica_room(state, bytes.len()) {
             Ok(()) => {}
+            // The preallocator is still working.
             Err(None) => return Ok(ReplicaAppended::Waiting(ticket)),
             Err(Some(refusal)) => return Err(AppendError::NoNextFile(refusal)),
         }
         let Some(current) = &mut state.current else {
             return Ok(ReplicaAppended::Waiting(ticket));
         };
-        let Some(memory) = current.writer.next(bytes.len()) else {
+        let Some(destination) = current.writer.next(bytes.len()) else {
             let file_end = PhysicalOffset(current.file.end());
             return Ok(ReplicaAppended::CrossesFile { file_end });
         };
         self.locked_since_ms
             .store(self.uptime_ms(Instant::now()), Ordering::Relaxed);
-        memory.copy_from_slice(bytes);
+        destination.copy_from_slice(bytes);
         current.writer.advance(bytes.len());
         let published = current.publish();
         self.locked_since_ms.store(0, Ordering::Relaxed);

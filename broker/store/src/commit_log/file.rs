@@ -1,7 +1,7 @@
 //! One file of the commit log. Offsets are those of the whole log unless stated otherwise.
 //!
-//! A file that is appended to stays pinned until all of it is synced, because the kernel may forget a failed write to a
-//! closed file.
+//! A file that is appended to stays *pinned* (held open) until all of it is synced, because the kernel may forget a
+//! failed write to a closed file.
 
 use std::fmt;
 use std::io;
@@ -118,7 +118,7 @@ impl LogFile {
     pub(crate) fn map_for_reading(&self, from: i64, to: i64) {
         if let Some(region) = self.region() {
             // An error is harmless, because pages are mapped again when they are read.
-            let _ = region.map_for_reading(self.local_range(from, to));
+            let _ = region.map_for_reading(self.range_in_file(from, to));
         }
     }
 
@@ -137,7 +137,7 @@ impl LogFile {
         };
         let synced = self
             .region()
-            .and_then(|region| region.sync(self.local_range(from, to)));
+            .and_then(|region| region.sync(self.range_in_file(from, to)));
         synced
             .unwrap_or_else(|| file.sync_data())
             .inspect_err(|error| *failure = Some(error.to_string()))?;
@@ -147,9 +147,9 @@ impl LogFile {
         Ok(())
     }
 
-    fn local_range(&self, from: i64, to: i64) -> Range<usize> {
-        let within = |at: i64| usize::try_from(at.min(self.end()) - self.base).unwrap_or(0);
-        within(from)..within(to)
+    fn range_in_file(&self, from: i64, to: i64) -> Range<usize> {
+        let position = |at: i64| usize::try_from(at.min(self.end()) - self.base).unwrap_or(0);
+        position(from)..position(to)
     }
 
     /// Asks the kernel, once, for more read-ahead. Call it only when the file is read by system calls, so that a file
@@ -194,11 +194,11 @@ impl LogFile {
             .unwrap_or(0)
             .min(buffer.len());
         let buffer = buffer.get_mut(..available).unwrap_or_default();
+        let mut skipped_block = false;
         if let Ok(len) = self.read_with(&*file, at, buffer) {
             buffer.get_mut(len..).unwrap_or_default().fill(0);
-            return Ok((available, false));
+            return Ok((available, skipped_block));
         }
-        let mut skipped_block = false;
         let to_block_boundary = SALVAGE_BLOCK - self.position_of(at) as usize % SALVAGE_BLOCK;
         let (first, rest) = buffer.split_at_mut(to_block_boundary.min(available));
         let mut from = at;

@@ -128,8 +128,8 @@ fn check_files(found: &[(i64, u64, PathBuf)], size: i64) -> Result<(), StoreErro
     for (base, len, path) in found {
         // A short file alone is not an error, since a crash can leave one. But if the next file starts exactly at its
         // end, the log was written with a smaller file size.
-        let follows_shorter_file = previous.is_some_and(|(previous_base, len)| {
-            len < size as u64 && previous_base + len as i64 == *base
+        let follows_shorter_file = previous.is_some_and(|(previous_base, previous_len)| {
+            previous_len < size as u64 && previous_base + previous_len as i64 == *base
         });
         if *len > size as u64 || base % size != 0 || follows_shorter_file {
             let key = "mappedFileSizeCommitLog";
@@ -181,8 +181,8 @@ pub(crate) fn file_name(base: i64) -> String {
 }
 
 pub(crate) fn base_of(name: &str) -> Option<i64> {
-    let digits = name.len() >= 20 && name.bytes().all(|byte| byte.is_ascii_digit());
-    digits.then(|| name.parse().ok()).flatten()
+    let is_log_file_name = name.len() >= 20 && name.bytes().all(|byte| byte.is_ascii_digit());
+    is_log_file_name.then(|| name.parse().ok()).flatten()
 }
 
 /// Creates a zero-filled file of `size` bytes, and syncs both the file and its folder.
@@ -312,8 +312,9 @@ mod tests {
             .unwrap_err()
             .to_string();
         assert!(error.contains("allocate"), "{error}");
+        // No allocation was attempted, and no file is left.
         assert_eq!((disk.refused(), disk.paths().len()), (0, 0));
-        // Room that only root may use is none.
+        // Space that is reserved for root is not usable: 1124 - 101 bytes are one too few.
         disk.set_capacity(Some(1124));
         disk.set_reserved(101);
         create(&shared(&disk), path, 0, 1024).unwrap_err();

@@ -149,8 +149,8 @@ impl CommitLog {
         readable.min(PhysicalOffset(self.dispatch_cap.load(Ordering::Acquire)))
     }
 
-    /// The dispatch limit is the lower of two bounds: the readable end and the cap. The caller has just changed one of
-    /// them from `old_bound`.
+    /// Notifies `grown` if the dispatch limit is now beyond `old_bound`. That limit is the lower of two bounds: the
+    /// readable end and the cap. `old_bound` is the former value of the one that the caller has just changed.
     fn notify_if_limit_passes(&self, old_bound: i64) {
         // If two threads raise the two bounds at once, this fence lets at least one of them see both changes.
         fence(Ordering::SeqCst);
@@ -389,10 +389,13 @@ impl CommitLog {
     /// Files that overlap a range, ascending.
     pub(crate) fn files_in(&self, from: i64, to: i64) -> Vec<Arc<LogFile>> {
         let files = self.files.read();
-        let rest = files
+        let candidates = files
             .iter()
             .skip(files.partition_point(|file| file.end() <= from));
-        rest.take_while(|file| file.base < to).cloned().collect()
+        candidates
+            .take_while(|file| file.base < to)
+            .cloned()
+            .collect()
     }
 
     pub(crate) fn push_file(&self, file: Arc<LogFile>) {
@@ -449,7 +452,7 @@ impl CommitLog {
         }
     }
 
-    /// Sets the first offset of an empty log, for a slave that starts in the middle.
+    /// Sets the first offset of an empty log, for a slave that starts in the middle of its master's log.
     pub(crate) fn begin_at(&self, at: i64) {
         debug_assert!(self.files.read().is_empty());
         for offset in [&self.hot_from, &self.flushed, &self.published] {
@@ -462,30 +465,30 @@ impl CommitLog {
     /// Keeping the whole log mapped would make pulls of old messages about a quarter cheaper. But a disk error would
     /// then end the process, and a thread that read an evicted page would stall all its connections.
     pub(crate) fn evict_old_pages(&self) {
-        let old = self.hot_from.load(Ordering::Acquire);
-        let new = self
+        let old_start = self.hot_from.load(Ordering::Acquire);
+        let new_start = self
             .published
             .load(Ordering::Acquire)
             .saturating_sub(self.hot_window)
-            .max(old);
+            .max(old_start);
         // A step smaller than both a file and 1/16 of the window is not worth a system call.
-        if new - old < (self.hot_window / 16).min(self.file_size) {
+        if new_start - old_start < (self.hot_window / 16).min(self.file_size) {
             return;
         }
-        self.hot_from.store(new, Ordering::Release);
-        for file in self.files_in(old, new) {
-            if file.end() <= new {
+        self.hot_from.store(new_start, Ordering::Release);
+        for file in self.files_in(old_start, new_start) {
+            if file.end() <= new_start {
                 file.unmap();
             } else if let (Some(region), Ok(end)) =
-                (file.region(), usize::try_from(new - file.base))
+                (file.region(), usize::try_from(new_start - file.base))
             {
-                let start = usize::try_from(old - file.base).unwrap_or(0);
+                let start = usize::try_from(old_start - file.base).unwrap_or(0);
                 region.release(start..end);
             }
         }
         add(
             &self.counters.released_bytes,
-            u64::try_from(new - old).unwrap_or(0),
+            u64::try_from(new_start - old_start).unwrap_or(0),
         );
     }
 }

@@ -59,7 +59,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 const HIGH_LOAD_INTERVAL: Duration = Duration::from_millis(20);
 /// If no pages are needed for this time, there is no load.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// A log file stays open until it is synced. Such files may take up `1 / UNSYNCED_DIVISOR` of the cache of open files.
+/// Unsynced log files stay open. They may take up `1 / UNSYNCED_DIVISOR` of the cache of open files.
 const UNSYNCED_DIVISOR: usize = 8;
 
 enum SpareStep {
@@ -140,11 +140,13 @@ impl Preallocator {
         config: &StoreConfig,
         next_base: Option<i64>,
     ) -> Self {
-        let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX).max(4096);
+        let at_least_a_page = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX).max(4096);
         let end = log.max_offset().get();
         Self {
-            min_ahead_bytes: bytes(config.populate_idle_bytes),
-            max_ahead_bytes: bytes(config.populate_load_bytes.max(config.populate_idle_bytes)),
+            min_ahead_bytes: at_least_a_page(config.populate_idle_bytes),
+            max_ahead_bytes: at_least_a_page(
+                config.populate_load_bytes.max(config.populate_idle_bytes),
+            ),
             log,
             gate,
             ready_until: AtomicI64::new(end),
@@ -223,8 +225,8 @@ impl Preallocator {
     /// The refusal for an append that would use the disk's reserve, which is kept for the records that must be
     /// rewritten before the oldest file can be deleted.
     pub(crate) fn no_space_refusal(&self, file: &LogFile) -> Arc<Refusal> {
-        let known = self.state.lock().spare_refusal.clone();
-        known.unwrap_or_else(|| {
+        let spare_refusal = self.state.lock().spare_refusal.clone();
+        spare_refusal.unwrap_or_else(|| {
             Arc::new(Refusal {
                 path: file.path.clone(),
                 reason:
@@ -302,7 +304,8 @@ impl Preallocator {
         while self.prepare_step_or_refuse(self.min_ahead_bytes) == Some(true) {}
     }
 
-    /// Returns `None` if `prepare_step` fails. Appends that lack pages are then refused with its error.
+    /// Returns whether `prepare_step` had work to do, or `None` if it failed. Appends that lack pages are then refused
+    /// with its error.
     fn prepare_step_or_refuse(&self, ahead: i64) -> Option<bool> {
         match self.prepare_step(ahead) {
             Ok(has_worked) => {
@@ -359,8 +362,8 @@ impl Preallocator {
     }
 
     fn ensure_spare(&self) -> SpareStep {
-        let missing = self.state.lock().missing_spare_base();
-        let created = missing.map(|base| self.make_spare(base));
+        let missing_base = self.state.lock().missing_spare_base();
+        let created = missing_base.map(|base| self.make_spare(base));
         let is_out_of_space = matches!(&created, Some(Err(error)) if error.lacks_space());
         let free_file_count = self.update_space_limit(is_out_of_space);
         match created {
@@ -385,14 +388,20 @@ impl Preallocator {
     /// lack of space.
     fn update_space_limit(&self, is_out_of_space: bool) -> i64 {
         let size = self.log.file_size();
-        let files_in = |folder: &std::path::PathBuf| match self.log.disk.space(folder) {
+        let files_that_fit_in = |folder: &std::path::PathBuf| match self.log.disk.space(folder) {
             Ok(space) if space.total > 0 => i64::try_from(space.usable).unwrap_or(i64::MAX) / size,
             // If the free space is unknown, assume no limit.
             _ => i64::MAX,
         };
         // Folders may share a disk, so their room is not added up.
-        let max_files = self.log.folders.writable().iter().map(files_in).max();
-        let files = if is_out_of_space {
+        let max_files = self
+            .log
+            .folders
+            .writable()
+            .iter()
+            .map(files_that_fit_in)
+            .max();
+        let free_file_count = if is_out_of_space {
             0
         } else {
             max_files.unwrap_or(0)
@@ -400,10 +409,10 @@ impl Preallocator {
         let state = self.state.lock();
         let spare_end = state.spare.as_ref().map(|spare| spare.file.end());
         if let Some(end) = spare_end.or(state.next_base) {
-            let limit = end.saturating_add(files.saturating_mul(size));
+            let limit = end.saturating_add(free_file_count.saturating_mul(size));
             self.space_limit.store(limit, Ordering::Relaxed);
         }
-        files
+        free_file_count
     }
 
     fn run_pages(&self) {
@@ -455,8 +464,9 @@ impl Preallocator {
         let Some(file) = spare.filter(|_| self.syncs_zeros()) else {
             return Ok(false);
         };
-        // Zero as much of the spare as is `used` of the current file, plus a lead of `max_ahead_bytes`.
-        let used = (self.log.max_offset().get() - (file.base - file.size)).max(0);
+        // Zero as many bytes of the spare as are `used` in the current file, plus a lead of `max_ahead_bytes`.
+        let current_file_base = file.base - file.size;
+        let used = (self.log.max_offset().get() - current_file_base).max(0);
         let from = file.zeroed_to();
         if from >= file.end() || from - file.base > used.saturating_add(self.max_ahead_bytes) {
             return Ok(false);
@@ -543,12 +553,12 @@ impl Preallocator {
     /// ready.
     fn prepare_pages(&self, ahead: i64) -> Result<bool, Refusal> {
         let from = self.ready_until.load(Ordering::Acquire);
-        let position = self.log.max_offset().get();
+        let log_end = self.log.max_offset().get();
         let requested_until = self.requested_until.load(Ordering::Acquire);
-        let target = position.saturating_add(ahead).max(requested_until);
+        let target = log_end.saturating_add(ahead).max(requested_until);
         // Appends wake this thread again when only half of `ahead` is left.
         self.wake_at.store(
-            from.saturating_sub(ahead / 2).max(position),
+            from.saturating_sub(ahead / 2).max(log_end),
             Ordering::Relaxed,
         );
         if from >= target {
@@ -566,7 +576,7 @@ impl Preallocator {
         };
         let to = align_up((from + step).min(target)).min(file.end());
         let range = file.position_of(from) as usize..file.position_of(to) as usize;
-        let how = if syncs_zeros {
+        let populate_mode = if syncs_zeros {
             self.zero_and_sync(&file, to)?;
             Populate::Clean
         } else {
@@ -577,13 +587,11 @@ impl Preallocator {
             Populate::ForWriting
         };
         region
-            .populate(range, how)
+            .populate(range, populate_mode)
             .map_err(|error| page_refusal_of(&file, &error))?;
         self.ready_until.store(to, Ordering::Release);
-        self.wake_at.store(
-            to.saturating_sub(ahead / 2).max(position),
-            Ordering::Relaxed,
-        );
+        self.wake_at
+            .store(to.saturating_sub(ahead / 2).max(log_end), Ordering::Relaxed);
         add(
             &self.log.counters.populated_bytes,
             u64::try_from(to - from).unwrap_or(0),

@@ -19,6 +19,7 @@ use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 
 const SEARCH_CHUNK_BYTES: usize = 1 << 16;
+const NO_OFFSET_LIMIT: i64 = i64::MAX;
 
 /// The length of the prefix of `bytes` that consists of intact records and complete end marks. `bytes` start at log
 /// offset `from`.
@@ -88,7 +89,8 @@ impl RecordSearch {
     ) -> Result<Option<Range<i64>>, StoreError> {
         while let Some(candidate) = self.next_candidate(range.clone())? {
             self.scanner.seek(candidate);
-            if matches!(self.scanner.step(i64::MAX)?, Step::Record(record) if accepts(&record)) {
+            if matches!(self.scanner.step(NO_OFFSET_LIMIT)?, Step::Record(record) if accepts(&record))
+            {
                 return Ok(Some(candidate..self.scanner.position()));
             }
             range.start = candidate + 1;
@@ -98,11 +100,11 @@ impl RecordSearch {
 
     /// The offset of the first real record after the damage at `damaged_at`. The log is known to reach `known_end`,
     /// which is a record boundary. `is_real` says whether the caller has proof that a chain is real, such as a queue
-    /// entry that refers to one of its records.
+    /// entry that refers to one of its records. Records that fail `accepts` are passed over.
     ///
     /// A valid checksum does not prove a record real, because a producer can put a whole chain of imitations into a
-    /// body. But such a chain ends within that body. So a record is accepted only with the caller's proof, or if its
-    /// chain reaches too far to lie within one body.
+    /// body. But such a chain ends within that body. So a record counts as real only with the caller's proof, or if
+    /// its chain reaches too far to lie within one body.
     pub(crate) fn end_of_damage(
         &mut self,
         damaged_at: i64,
@@ -114,8 +116,8 @@ impl RecordSearch {
         while let Some(first) = self.next_record(from..known_end.saturating_add(1), &accepts)? {
             let begins_file = self.files.iter().any(|file| file.base == first.start);
             let beyond_any_body = known_end.min(first.start + LONGEST_RECORD as i64);
-            // Accept the record if its chain is unbroken up to `beyond_any_body`, or if it begins a file. An imitation
-            // cannot begin a file, because no body spans files.
+            // The record is real if its chain is unbroken up to `beyond_any_body`, or if the record begins a file. An
+            // imitation cannot begin a file, because no body spans files.
             let Some(chain_end) = self
                 .find_chain_break(first.start..beyond_any_body)?
                 .filter(|_| !begins_file)
@@ -139,7 +141,7 @@ impl RecordSearch {
         self.scanner.seek(range.start);
         while self.scanner.position() < range.end {
             let at = self.scanner.position();
-            match self.scanner.step(i64::MAX)? {
+            match self.scanner.step(NO_OFFSET_LIMIT)? {
                 Step::Record(_) => {}
                 // Only zeros follow a real end mark. If other bytes follow, the mark is an imitation in some record's
                 // body, so the chain breaks here.

@@ -204,9 +204,9 @@ impl LogScanner {
 
     /// Returns `len` bytes at log offset `at` without moving, or fewer at the end of the file.
     pub(crate) fn peek(&mut self, at: i64, len: usize) -> Result<&[u8], StoreError> {
-        let old = std::mem::replace(&mut self.at, at);
+        let old_position = std::mem::replace(&mut self.at, at);
         let loaded = self.load(i64::MAX, len);
-        self.at = old;
+        self.at = old_position;
         loaded?;
         let bytes = self.window.slice(at, i64::MAX);
         Ok(bytes.get(..len).unwrap_or(bytes))
@@ -221,13 +221,13 @@ impl LogScanner {
     /// false if there are none.
     fn load(&mut self, limit: i64, min_len: usize) -> Result<bool, StoreError> {
         let at = self.at;
-        let enough = |window: &Window| {
-            let have = window.end().min(limit) - at;
+        let has_enough = |window: &Window| {
+            let loaded_len = window.end().min(limit) - at;
             window.at <= at
                 && at < window.end()
-                && (have >= min_len as i64 || window.end() >= limit.min(window.file_end))
+                && (loaded_len >= min_len as i64 || window.end() >= limit.min(window.file_end))
         };
-        if enough(&self.window) {
+        if has_enough(&self.window) {
             return Ok(true);
         }
         match &self.source {
@@ -242,7 +242,9 @@ impl LogScanner {
                     self.window.bytes = WindowBytes::Hot(bytes);
                 } else {
                     let mut buffer = self.window.take_buffer(min_len.max(READ_LEN));
-                    let read = log.read_cold(crate::offset::PhysicalOffset(at), &mut buffer, true);
+                    let may_wait = true;
+                    let read =
+                        log.read_cold(crate::offset::PhysicalOffset(at), &mut buffer, may_wait);
                     // After a failed read, leave the window empty before returning the error.
                     buffer.truncate(read.as_ref().ok().copied().flatten().unwrap_or(0));
                     self.window.bytes = WindowBytes::Read(buffer);
@@ -254,8 +256,10 @@ impl LogScanner {
                 let Some(file) = files.get(index).filter(|file| file.base <= at) else {
                     return Ok(false);
                 };
-                let left = (file.end().min(limit) - at) as usize;
-                let mut buffer = self.window.take_buffer(min_len.max(READ_LEN).min(left));
+                let len_to_end = (file.end().min(limit) - at) as usize;
+                let mut buffer = self
+                    .window
+                    .take_buffer(min_len.max(READ_LEN).min(len_to_end));
                 let (len, skipped_block) = file.read_or_zeros(at, &mut buffer)?;
                 if skipped_block {
                     tracing::warn!(path = %file.path.display(), at, "part of the commit log cannot be read");

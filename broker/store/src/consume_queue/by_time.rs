@@ -93,9 +93,13 @@ fn bisect(
         }
     }
     Ok(match (earlier, later) {
-        (Some((before, time)), Some((after, later_time))) => {
-            let nearer_after = timestamp.abs_diff(time) > timestamp.abs_diff(later_time);
-            Some(if nearer_after { after } else { before })
+        (Some((earlier_offset, earlier_time)), Some((later_offset, later_time))) => {
+            let is_later_nearer = timestamp.abs_diff(earlier_time) > timestamp.abs_diff(later_time);
+            Some(if is_later_nearer {
+                later_offset
+            } else {
+                earlier_offset
+            })
         }
         (Some((queue_offset, _)), None) | (None, Some((queue_offset, _))) => Some(queue_offset),
         (None, None) => None,

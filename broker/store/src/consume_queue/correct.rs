@@ -83,8 +83,8 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// Read this before computing corrections, and pass it to `replace`, which discards them if it has changed
-    /// meanwhile.
+    /// Read the generation before computing corrections, and pass it to `replace`. If the generation has changed
+    /// meanwhile, `replace` discards the corrections.
     pub(crate) fn generation(&self) -> u64 {
         self.writer.lock().generation
     }
@@ -126,14 +126,15 @@ impl ConsumeQueue {
         if self.max_offset() < recorded_end.next {
             return Ok(false);
         }
-        let found = if self.max_offset() == recorded_end.next {
+        let physical_end = if self.max_offset() == recorded_end.next {
             // The recorded end is the queue's current end, so the last entry need not be read again.
             Some(self.physical_end()).filter(|end| *end > 0)
         } else {
             self.last_message(recorded_end.next)?
                 .and_then(|entry| entry.physical_end())
         };
-        if recorded_end.physical > 0 && found.is_some_and(|found| found != recorded_end.physical) {
+        if recorded_end.physical > 0 && physical_end.is_some_and(|end| end != recorded_end.physical)
+        {
             return Ok(false);
         }
         let mut writer = self.writer.lock();

@@ -56,7 +56,7 @@ impl Deletions {
         on_disk: QueueIdsByTopic,
     ) -> Self {
         let mut known = on_disk;
-        // A lost queue is to be rebuilt, not treated as deleted.
+        // A lost queue is listed, but its entries are missing. It is to be rebuilt, not treated as deleted.
         for lost in queue_list.lost() {
             let queues = known.entry(lost.topic.as_str().into()).or_default();
             queues.insert(lost.queue_id);
@@ -90,7 +90,8 @@ impl Deletions {
     ) -> Self {
         let mut queue_list = QueueList::new(Path::new(""));
         // Report every listed queue as lost, so that `from_queue_list` never takes a listed queue for deleted.
-        queue_list.load_text(text, |_, _| false);
+        let has_entries = |_topic: &str, _queue_id: i32| false;
+        queue_list.load_text(text, has_entries);
         queue_list.complete_interrupted_deletions();
         Self::from_queue_list(checkpoint, &queue_list, on_disk)
     }
@@ -98,10 +99,10 @@ impl Deletions {
     /// Whether a record precedes a recorded deletion of its topic, or once had an entry in a queue that no longer
     /// exists. A queue that recovery itself has removed for a rebuild does not count.
     pub(crate) fn is_deleted(&self, record: &RecordRef<'_>) -> bool {
-        let (topic, at) = (record.topic(), record.physical_offset());
+        let (topic, log_offset) = (record.topic(), record.physical_offset());
         let deleted_below = self.deleted.get(topic);
-        deleted_below.is_some_and(|below| at < *below)
-            || (at + record.size() as i64 <= self.dispatched_below
+        deleted_below.is_some_and(|below| log_offset < *below)
+            || (log_offset + record.size() as i64 <= self.dispatched_below
                 && !self.topics_to_rebuild.contains(topic)
                 && self.inferred.contains(topic, record.queue_id()))
     }

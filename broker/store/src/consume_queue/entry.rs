@@ -29,11 +29,11 @@ impl QueueEntry {
     }
 
     pub fn decode(bytes: &[u8; ENTRY_LEN]) -> Self {
-        let [a, b, c, d, e, f, g, h, i, j, k, l, rest @ ..] = *bytes;
+        let [a, b, c, d, e, f, g, h, i, j, k, l, tags_code @ ..] = *bytes;
         Self {
             physical_offset: i64::from_be_bytes([a, b, c, d, e, f, g, h]),
             size: i32::from_be_bytes([i, j, k, l]),
-            tags_code: i64::from_be_bytes(rest),
+            tags_code: i64::from_be_bytes(tags_code),
         }
     }
 

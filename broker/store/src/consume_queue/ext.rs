@@ -63,14 +63,14 @@ impl ExtUnit {
         let head: &[u8; UNIT_HEADER_LEN] = bytes.first_chunk()?;
         let map_len = usize::from(u16::from_be_bytes([head[18], head[19]]));
         (map_len + UNIT_HEADER_LEN == size).then_some(())?;
-        let number = |at: usize| {
+        let i64_at = |at: usize| {
             head[at..at + 8]
                 .iter()
                 .fold(0, |n, b| n << 8 | i64::from(*b))
         };
         Some(Self {
-            tags_code: number(2),
-            store_timestamp: number(10),
+            tags_code: i64_at(2),
+            store_timestamp: i64_at(10),
             bit_map: bytes.get(UNIT_HEADER_LEN..size)?.to_vec(),
         })
     }
@@ -116,13 +116,13 @@ impl ExtWriter {
         if size > file_len - END_ROOM || size > i64::from(i16::MAX) {
             return None;
         }
-        let rest = room_in_file(self.next_position());
+        let room = room_in_file(self.next_position());
         // A unit never spans files. If it does not fit, fill this file with the end mark and zeros.
-        if size > rest - END_ROOM {
+        if size > room - END_ROOM {
             self.pending
-                .extend_from_slice(&END_MARK[..(rest as usize).min(2)]);
+                .extend_from_slice(&END_MARK[..(room as usize).min(2)]);
             self.pending
-                .resize(self.pending.len() + (rest as usize).saturating_sub(2), 0);
+                .resize(self.pending.len() + (room as usize).saturating_sub(2), 0);
         }
         let position = self.next_position();
         let address = Some(address_of(position)).filter(|a| is_address(*a))?;
@@ -237,7 +237,8 @@ mod tests {
             .zip(1..)
             .map(|(map, n)| writer.push(100, n, 1000 + n, map).expect("fits"))
             .collect();
-        // 20, 43, 77 of 100 are used; the fourth unit of 80 needs a file of its own, and 20 + 4 do not fit behind it.
+        // A file has 100 bytes. The first three units (20, 23 and 34 bytes) end at 77. The fourth (80 bytes) starts the
+        // second file. The fifth (20 bytes) would leave no `END_ROOM` there, so it starts the third file.
         assert_eq!(
             addresses
                 .iter()
@@ -272,7 +273,8 @@ mod tests {
         assert!(ExtUnit::decode(&[0xff; 40]).is_none());
         let mut bytes = Vec::new();
         ExtUnit::encode(1, 2, &[3; 10], &mut bytes).unwrap();
-        assert!(ExtUnit::decode(&bytes[..29]).is_none(), "cut");
+        assert!(ExtUnit::decode(&bytes[..29]).is_none(), "truncated");
+        // Byte 19 is the low byte of the bit map's length.
         bytes[19] = 11;
         assert!(ExtUnit::decode(&bytes).is_none(), "lengths disagree");
         assert!(!is_address(i64::from(i32::MIN)) && is_address(i64::from(i32::MIN) - 1));

@@ -21,6 +21,7 @@ const RECOVERED_FILES: usize = 3;
 struct Scanned {
     /// Queue offset just past the last entry.
     end: i64,
+    /// Log offset just past the last entry's record.
     physical_end: i64,
     sizes: RecordSizes,
     first: Option<QueueEntry>,
@@ -46,8 +47,9 @@ impl Scanned {
             len += ENTRY_LEN;
         }
         let (valid, rest) = bytes.split_at(len);
-        let both = [&self.last_entries, valid].concat();
-        self.last_entries = both[both.len().saturating_sub(TAIL_ENTRIES * ENTRY_LEN)..].to_vec();
+        let joined = [&self.last_entries, valid].concat();
+        let tail_start = joined.len().saturating_sub(TAIL_ENTRIES * ENTRY_LEN);
+        self.last_entries = joined[tail_start..].to_vec();
         rest
     }
 }
@@ -64,26 +66,27 @@ impl ConsumeQueue {
         was_clean_stop: bool,
         flushed_below: i64,
     ) -> Result<Option<i64>, StoreError> {
-        let starts = self.files.load()?;
+        let file_starts = self.files.load()?;
         if let Some(files) = &self.ext_files {
             files.load()?;
         }
-        let contiguous_starts = contiguous_suffix(&starts, self.files.file_len());
-        let (Some(&first), Some(&last)) = (contiguous_starts.first(), contiguous_starts.last())
+        let contiguous_starts = contiguous_suffix(&file_starts, self.files.file_len());
+        let (Some(&first_start), Some(&last_start)) =
+            (contiguous_starts.first(), contiguous_starts.last())
         else {
             return Ok(None);
         };
         let scanned_from = self.scan_start(contiguous_starts, flushed_below)?;
-        let scanned = self.scan(scanned_from, self.files.data_end(last)?)?;
-        let has_later_files = scanned.end * ENTRY_BYTES < last;
+        let scanned = self.scan(scanned_from, self.files.data_end(last_start)?)?;
+        let has_later_files = scanned.end * ENTRY_BYTES < last_start;
         // A crash may have left bytes after the last entry, or after the last extension unit.
         let may_have_stale_bytes = self.ext_files.is_some() || !scanned.is_followed_by_zeros;
         let mut writer = self.writer.lock();
-        self.min.store(first / ENTRY_BYTES, Ordering::Release);
+        self.min.store(first_start / ENTRY_BYTES, Ordering::Release);
         self.load_tail(&mut writer, scanned.end, scanned.last_entries);
         self.resume_at(&mut writer, scanned.end)?;
         writer.sizes = scanned.sizes;
-        writer.first_entry = scanned.first.filter(|_| scanned_from == first);
+        writer.first_entry = scanned.first.filter(|_| scanned_from == first_start);
         writer.on_disk = OnDisk {
             end: scanned.end,
             physical_end: scanned.physical_end,
@@ -95,10 +98,10 @@ impl ConsumeQueue {
             // A clean shutdown has synced all entries.
             self.set_flushed_if_unchanged();
         }
-        if contiguous_starts.len() < starts.len() {
+        if contiguous_starts.len() < file_starts.len() {
             tracing::warn!(
                 folder = %self.files.folder().display(),
-                from = first,
+                from = first_start,
                 "files missing in a consume queue: it is made again from the log"
             );
             return self.discard_files().map(Some);
@@ -148,7 +151,8 @@ impl ConsumeQueue {
                 return Ok(scanned);
             };
             let rest = scanned.extend(&bytes[..read]);
-            if read == 0 || rest.len() >= ENTRY_LEN {
+            let has_met_invalid_entry = rest.len() >= ENTRY_LEN;
+            if read == 0 || has_met_invalid_entry {
                 scanned.is_followed_by_zeros =
                     address + read as i64 >= data_end && rest.iter().all(|byte| *byte == 0);
                 return Ok(scanned);

@@ -19,7 +19,8 @@ impl ConsumeQueue {
             let writer = self.writer.lock();
             self.low_watermark
                 .fetch_max(low_watermark, Ordering::Relaxed);
-            if writer.physical_end <= low_watermark {
+            let hides_all_entries = writer.physical_end <= low_watermark;
+            if hides_all_entries {
                 self.hidden_below
                     .fetch_max(self.max_offset(), Ordering::AcqRel);
                 return Ok(());

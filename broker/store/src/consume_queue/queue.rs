@@ -121,8 +121,8 @@ pub(super) struct Writer {
     /// Whether an entry was added since the last call of `ConsumeQueue::release_idle_memory`.
     recently_used: bool,
     pub(super) deleted: bool,
-    /// An operation that releases the lock midway, such as a flush, compares the generation afterwards to detect a
-    /// stale result.
+    /// Rises whenever the queue is truncated or reset. An operation that releases the lock midway, such as a flush,
+    /// compares the generation afterwards to detect a stale result.
     pub(super) generation: u64,
 }
 
@@ -154,7 +154,7 @@ impl ConsumeQueue {
         topic: &str,
         queue_id: i32,
         settings: &QueueSettings,
-        shared: &Arc<SegmentIo>,
+        segment_io: &Arc<SegmentIo>,
     ) -> Self {
         let folder_under = |root: &Path| root.join(topic).join(queue_id.to_string());
         let ext = settings.ext.as_ref();
@@ -165,14 +165,14 @@ impl ConsumeQueue {
                 folder_under(&settings.folder),
                 settings.file_len,
                 "mappedFileSizeConsumeQueue",
-                shared,
+                segment_io,
             ),
-            ext_files: ext.map(|e| {
+            ext_files: ext.map(|ext| {
                 Segments::new(
-                    folder_under(&e.folder),
-                    e.file_len,
+                    folder_under(&ext.folder),
+                    ext.file_len,
                     "mappedFileSizeConsumeQueueExt",
-                    shared,
+                    segment_io,
                 )
             }),
             min: AtomicI64::new(0),
@@ -287,9 +287,10 @@ impl ConsumeQueue {
     fn is_plausible(&self, writer: &Writer, record: &DispatchRecord<'_>) -> bool {
         let queue_offset = record.queue_offset.get();
         let is_gap_allowed = writer.empty || queue_offset.saturating_sub(writer.next) <= MAX_GAP;
-        let addressable =
+        // The entry's byte position, and the end of its file, must fit into an `i64`.
+        let is_addressable =
             (0..i64::MAX / ENTRY_BYTES - self.files.file_len()).contains(&queue_offset);
-        is_gap_allowed && addressable && record.physical_offset.get() >= 0 && record.size > 0
+        is_gap_allowed && is_addressable && record.physical_offset.get() >= 0 && record.size > 0
     }
 
     fn entry_for(
@@ -488,10 +489,11 @@ impl ConsumeQueue {
             queue_offsets.end.min(tail_end),
         );
         if from < to {
-            let at = |queue_offset: i64, first: i64| (queue_offset - first) as usize * ENTRY_LEN;
-            out.resize(out.len().max(at(to, queue_offsets.start)), 0);
-            out[at(from, queue_offsets.start)..at(to, queue_offsets.start)]
-                .copy_from_slice(&tail.bytes[at(from, tail.from)..at(to, tail.from)]);
+            let out_index = |offset: i64| (offset - queue_offsets.start) as usize * ENTRY_LEN;
+            let tail_index = |offset: i64| (offset - tail.from) as usize * ENTRY_LEN;
+            out.resize(out.len().max(out_index(to)), 0);
+            out[out_index(from)..out_index(to)]
+                .copy_from_slice(&tail.bytes[tail_index(from)..tail_index(to)]);
         }
     }
 
@@ -546,9 +548,8 @@ impl ConsumeQueue {
             return Ok(());
         }
         let per_file = self.entries_per_file();
-        let end = (from - from % per_file + per_file)
-            .min(max)
-            .min(from.saturating_add(count as i64));
+        let file_end = from - from % per_file + per_file;
+        let end = file_end.min(max).min(from.saturating_add(count as i64));
         let in_memory_from = {
             let tail = self.tail.lock();
             if tail.try_copy(from, end, out) {
@@ -557,9 +558,9 @@ impl ConsumeQueue {
             tail.from.clamp(from, end)
         };
         out.resize((in_memory_from - from) as usize * ENTRY_LEN, 0);
-        let read = self.files.read_or_zeros(from * ENTRY_BYTES, out, blocking);
-        out.truncate(*read.as_ref().unwrap_or(&0));
-        read?;
+        let read_len = self.files.read_or_zeros(from * ENTRY_BYTES, out, blocking);
+        out.truncate(*read_len.as_ref().unwrap_or(&0));
+        read_len?;
         if !out.is_empty() {
             // Add the entries that are in memory. If the oldest of them has left memory meanwhile, none is added, and
             // the caller gets fewer entries.
@@ -764,26 +765,26 @@ impl Tail {
         }
     }
 
-    /// Keeps only the last `kept` entries, if that frees enough memory.
+    /// Keeps only the last `kept` entries, if there are at least twice as many.
     fn shorten(&mut self, kept: usize) {
-        let kept = kept * ENTRY_LEN;
-        if self.bytes.len() >= 2 * kept {
-            let dropped = self.bytes.len() - kept;
-            self.bytes.drain(..dropped);
-            self.bytes.shrink_to(4 * kept);
-            self.from += (dropped / ENTRY_LEN) as i64;
+        let kept_bytes = kept * ENTRY_LEN;
+        if self.bytes.len() >= 2 * kept_bytes {
+            let dropped_bytes = self.bytes.len() - kept_bytes;
+            self.bytes.drain(..dropped_bytes);
+            self.bytes.shrink_to(4 * kept_bytes);
+            self.from += (dropped_bytes / ENTRY_LEN) as i64;
         }
     }
 
     /// Appends the entries `[from, to)` to `out`. Returns false, and copies nothing, unless all are in memory.
     fn try_copy(&self, from: i64, to: i64, out: &mut Vec<u8>) -> bool {
-        let (Ok(first), Ok(last)) = (
+        let (Ok(start), Ok(end)) = (
             usize::try_from(from - self.from),
             usize::try_from(to - self.from),
         ) else {
             return false;
         };
-        match self.bytes.get(first * ENTRY_LEN..last * ENTRY_LEN) {
+        match self.bytes.get(start * ENTRY_LEN..end * ENTRY_LEN) {
             Some(bytes) => out.extend_from_slice(bytes),
             None => return false,
         }

@@ -13,8 +13,8 @@
 //! * `TOPIC QUEUE_ID NEXT_OFFSET empty`: a queue without files, because all its messages have expired.
 //! * `TOPIC deleted BELOW`: the topic is deleted below log offset `BELOW`. The line stays while the log starts below
 //!   that offset.
-//! * `TOPIC deleted BELOW PREVIOUS`: the same, for a deletion by the journal record that ends at `BELOW`. If it is
-//!   undone, the topic is deleted only below `PREVIOUS`, the offset of its previous deletion or 0.
+//! * `TOPIC deleted BELOW PREVIOUS`: the same, for a deletion by the journal record that ends at `BELOW`. If that
+//!   deletion is undone, the topic is deleted only below `PREVIOUS`, the offset of its previous deletion or 0.
 //! * `TOPIC deleting FROM`: a deletion without a record started when the log ended at `FROM`. Earlier messages are
 //!   deleted. Later ones may belong to the old topic or a new one, because the queue offsets restart at 0 only some
 //!   time afterwards. A `deleted` line then replaces this one.
@@ -125,9 +125,9 @@ impl QueueList {
         let Some(text) = read_text(disk, &self.path)? else {
             return Ok(false);
         };
-        let (lines, sum) = split_checksum(&text);
+        let (lines, checksum_status) = split_checksum(&text);
         self.load_text(lines, &has_entries);
-        if sum == ChecksumStatus::Mismatch {
+        if checksum_status == ChecksumStatus::Mismatch {
             self.damaged_count += 1;
             let path = self.path.display();
             if has_entries(JOURNAL_TOPIC, 0) {
@@ -280,7 +280,7 @@ impl QueueList {
         self.deleting.contains_key(topic)
     }
 
-    /// Also marks the queues of these topics for a rebuild.
+    /// Completes the deletions that the file lists as `deleting`, and marks the queues of their topics for a rebuild.
     pub(super) fn complete_interrupted_deletions(&mut self) {
         for (topic, from) in std::mem::take(&mut self.deleting) {
             self.lost.retain(|lost| *lost.topic != *topic);
@@ -423,9 +423,9 @@ enum ListLine {
 
 fn parse(line: &str) -> Option<(&str, ListLine)> {
     let mut fields = line.split('\t');
-    let (topic, kind, number) = (fields.next()?, fields.next()?, fields.next()?);
+    let (topic, kind_or_id, number) = (fields.next()?, fields.next()?, fields.next()?);
     let number = number.parse().ok()?;
-    let entry = match kind {
+    let parsed = match kind_or_id {
         DELETED => match fields
             .next()
             .and_then(|previous_below| previous_below.parse().ok())
@@ -450,7 +450,7 @@ fn parse(line: &str) -> Option<(&str, ListLine)> {
             }),
         },
     };
-    Some((topic, entry))
+    Some((topic, parsed))
 }
 
 /// `None` if the line lacks these fields, as in a file from an earlier release or from a backup.
@@ -470,6 +470,7 @@ mod tests {
     use super::*;
     use crate::io::SimulatedDisk;
 
+    /// Only the queues of the topic `Here` have entries.
     fn read(text: &str) -> QueueList {
         let disk = SimulatedDisk::new();
         disk.put(Path::new("/s/queues"), text.into());

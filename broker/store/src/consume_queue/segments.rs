@@ -123,10 +123,11 @@ impl Segments {
             .map_err(|e| self.folder_error("list", e))?;
         let mut files = Vec::with_capacity(entries.len());
         for entry in entries {
+            // `file_name` pads a start to 20 digits.
             let start = Some(&entry.name)
-                .filter(|n| n.len() >= 20 && !entry.is_folder)
-                .and_then(|n| n.parse::<i64>().ok());
-            match start.filter(|s| *s >= 0) {
+                .filter(|name| name.len() >= 20 && !entry.is_folder)
+                .and_then(|name| name.parse::<i64>().ok());
+            match start.filter(|start| *start >= 0) {
                 Some(start) => files.push((start, entry.len)),
                 None => {
                     tracing::warn!(folder = %self.folder.display(), name = entry.name, "not a queue file, left alone")
@@ -344,7 +345,7 @@ impl Segments {
             .map_err(|e| self.error("erase the end of", first, e))
     }
 
-    /// Readers that have opened the file can continue.
+    /// Readers that already have the file open can go on reading it.
     pub(crate) fn delete(&self, start: i64) -> Result<(), StoreError> {
         let mut opened = self.opened.lock();
         opened.remove(&start);
@@ -393,7 +394,7 @@ impl Segments {
         Ok(())
     }
 
-    /// Also syncs the two folders above the queue's (its topic, and all topics), which may be new.
+    /// Syncs the queue's folder and the two above it (that of its topic, and that of all topics), which may be new.
     fn sync_folders(&self) -> Result<(), StoreError> {
         for folder in self.folder.ancestors().take(3) {
             self.shared
@@ -446,13 +447,14 @@ mod tests {
     use crate::io::open_files::{FileCaches, FileLimit};
 
     fn segments(folder: &Path) -> Segments {
+        let file_len = 100;
         let shared = SegmentIo {
             disk: Arc::new(RealDisk),
             open_files: FileCaches::new(FileLimit::Fixed(8)).queues,
         };
         Segments::new(
             folder.join("queues/topic/0"),
-            100,
+            file_len,
             "mappedFileSizeConsumeQueue",
             &Arc::new(shared),
         )

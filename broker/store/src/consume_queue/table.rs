@@ -38,13 +38,13 @@ use crate::io::Disk;
 use crate::offset::{PhysicalOffset, QueueOffset};
 use crate::record_location::RecordPlace;
 
-/// Up to this many queues are synced one by one. With more, the whole file system is synced, which costs it one commit
-/// instead of one per file.
+/// Up to this many queues are synced one by one. With more, the whole file system is synced, which costs one file
+/// system commit instead of one per file.
 const MAX_INDIVIDUAL_SYNCS: usize = 16;
 
-/// A flush of many queues starts the writeback of each, and waits for the disk after this many. Each queue costs a
-/// random write, and the disk syncs the commit log only after all earlier writes. A long backlog of writes would
-/// therefore delay sends.
+/// A flush of many queues starts the writeback of each, and waits for the disk after each batch of this many. Each
+/// queue costs a random write, and the disk syncs the commit log only after all earlier writes. A long backlog of
+/// writes would therefore delay sends.
 pub(super) const WRITEBACK_BATCH_QUEUES: usize = 128;
 
 /// A flush syncs the file system after each batch of this many queues. That sync writes all their inodes at once, so a
@@ -109,11 +109,14 @@ impl ConsumeQueues {
                     tracing::warn!(folder = %path.display(), name, "not a queue number, left alone");
                     continue;
                 };
-                if let Some(max) = self
+                // `recover` returns an offset only if it has discarded the queue's files.
+                if let Some(next_offset) = self
                     .get_or_create(topic, queue_id)
                     .recover(clean, trusted)?
                 {
-                    self.queue_list.lock().add_lost(topic, queue_id, max);
+                    self.queue_list
+                        .lock()
+                        .add_lost(topic, queue_id, next_offset);
                 }
             }
             Ok(())
@@ -158,8 +161,8 @@ impl ConsumeQueues {
             self.low_watermarks.remove(topic);
             return Ok(());
         }
-        let is_lower =
-            self.low_watermarks.insert(topic.into(), low_watermark) > Some(low_watermark);
+        let previous = self.low_watermarks.insert(topic.into(), low_watermark);
+        let is_lower = previous.is_some_and(|previous| low_watermark < previous);
         self.of_topic(topic).iter().try_for_each(|queue| {
             if is_lower {
                 queue.lower_low_watermark(low_watermark)
@@ -212,14 +215,14 @@ impl ConsumeQueues {
             .unwrap_or(0)
     }
 
-    /// Moves each queue's end back, so that the records from `physical` on can be added again. Does not change the
-    /// disk.
+    /// Moves each queue's end back, so that the records from log offset `physical` on can be added again. Does not
+    /// change the disk.
     pub(crate) fn rewind(&self, physical: i64) -> Result<(), StoreError> {
         self.try_for_each_queue(|q| q.rewind(physical))
     }
 
-    /// Removes the entries of records that end after `physical`, the new end of the log, and erases old bytes after
-    /// them.
+    /// Removes the entries of records that end after `physical`, the new end of the log, and erases stale bytes after
+    /// the remaining entries.
     pub(crate) fn truncate(&self, physical: i64) -> Result<(), StoreError> {
         let needs_sync = AtomicBool::new(false);
         self.try_for_each_queue(|q| {
@@ -253,7 +256,7 @@ impl ConsumeQueues {
     pub fn read_catalogue(&self, clean: bool) -> Result<bool, StoreError> {
         let mut queue_list = self.queue_list.lock();
         let has_entries = |topic: &str, id| self.get(topic, id).is_some_and(|q| q.max_offset() > 0);
-        let found = queue_list.read(&*self.segment_io.disk, has_entries)?;
+        let list_exists = queue_list.read(&*self.segment_io.disk, has_entries)?;
         queue_list.complete_interrupted_deletions();
         for lost in queue_list.lost().iter().filter(|lost| !lost.has_expired) {
             tracing::warn!(
@@ -270,7 +273,7 @@ impl ConsumeQueues {
                 self.remove_topic_if_empty(queue.topic());
             }
         }
-        Ok(found)
+        Ok(list_exists)
     }
 
     /// Marks the queues whose first files are missing for a rebuild.
@@ -532,11 +535,12 @@ impl ConsumeQueues {
     /// any of the topics has a queue.
     pub(crate) fn begin_deletion(&self, topics: &[&str], from: i64) -> bool {
         let mut queue_list = self.queue_list.lock();
-        let existing = topics.iter().filter(|t| self.topics.contains_key(**t));
-        existing
-            .map(|topic| queue_list.begin_deletion(topic, from))
-            .count()
-            > 0
+        let mut has_queues = false;
+        for topic in topics.iter().filter(|t| self.topics.contains_key(**t)) {
+            queue_list.begin_deletion(topic, from);
+            has_queues = true;
+        }
+        has_queues
     }
 
     pub(crate) fn cancel_deletion(&self, topics: &[&str]) {
@@ -584,8 +588,8 @@ impl ConsumeQueues {
     }
 
     fn folders(&self) -> impl Iterator<Item = &Path> {
-        let ext = self.settings.ext.as_ref().map(|e| e.folder.as_path());
-        std::iter::once(self.settings.folder.as_path()).chain(ext)
+        let extensions_folder = self.settings.ext.as_ref().map(|e| e.folder.as_path());
+        std::iter::once(self.settings.folder.as_path()).chain(extensions_folder)
     }
 
     /// Removes a topic without queues from the table, and its folder from disk.

@@ -82,8 +82,8 @@ impl ConsumeQueue {
         // Continue after the last extension unit that an entry refers to, or else scan the extension files for their
         // end.
         if let Some(files) = &self.ext_files {
-            let unit = self.last_before(next, |e| ext::is_address(e.tags_code))?;
-            let end = match unit {
+            let last_with_unit = self.last_before(next, |e| ext::is_address(e.tags_code))?;
+            let end = match last_with_unit {
                 Some(entry) => ext::end_of_unit(files, entry.tags_code)?,
                 None => None,
             };
@@ -107,8 +107,8 @@ impl ConsumeQueue {
         predicate: impl Fn(&QueueEntry) -> bool,
     ) -> Result<Option<QueueEntry>, StoreError> {
         let per_file = self.entries_per_file();
-        let lowest =
-            (before - 1 - (before - 1).rem_euclid(per_file) - per_file).max(self.stored_min());
+        let previous_file_first = before - 1 - (before - 1).rem_euclid(per_file) - per_file;
+        let lowest = previous_file_first.max(self.stored_min());
         let mut bytes = Vec::new();
         let mut to = before;
         while to > lowest {
@@ -197,9 +197,9 @@ impl ConsumeQueue {
         let (mut low, mut high) = (self.stored_min(), to);
         // Recovery searches near the end of the log, so first try to confine the search to the entries in memory. Leave
         // out the oldest of them, since each entry is compared with its predecessor.
-        let recent = self.in_memory_from() + 1;
-        if low < recent
-            && let Some((queue_offset, entry)) = self.next_ordered_message(recent..high, to)?
+        let recent_from = self.in_memory_from() + 1;
+        if low < recent_from
+            && let Some((queue_offset, entry)) = self.next_ordered_message(recent_from..high, to)?
             && entry.physical_offset < physical_offset
         {
             low = queue_offset + 1;
@@ -238,8 +238,8 @@ impl ConsumeQueue {
         let is_regular = page.len() as i64 == count
             && page.iter().all(|entry| entry.physical_end().is_some())
             && page.is_sorted_by(|entry, next| !entry.is_out_of_order_with(next));
-        let below = page.partition_point(|entry| entry.physical_offset < physical_offset);
-        Ok(is_regular.then(|| (from + below as i64).clamp(remaining.start, remaining.end)))
+        let entries_below = page.partition_point(|entry| entry.physical_offset < physical_offset);
+        Ok(is_regular.then(|| (from + entries_below as i64).clamp(remaining.start, remaining.end)))
     }
 
     /// Moves the end back so that the records from `physical_offset` on can be dispatched again. Erases nothing on
@@ -277,9 +277,9 @@ impl ConsumeQueue {
         {
             return Ok(false);
         }
-        let empty = writer.empty;
+        let was_empty = writer.empty;
         self.resume_at(writer, queue_offset)?;
-        writer.empty |= empty;
+        writer.empty |= was_empty;
         // The files may still have fillers after the new end. During recovery from a crash, make `truncate` erase them.
         writer.on_disk.dirty |= writer.on_disk.follows_crash;
         Ok(true)
@@ -306,31 +306,31 @@ impl ConsumeQueue {
         {
             self.write_if_room(&mut writer)?;
         }
-        let queue_offset = match keeps_all {
+        let new_end = match keeps_all {
             true => max,
             false => self.end_after_truncation(physical_offset, max)?,
         };
-        // The files had more entries than the replay has added. Remember their end, so that those queue offsets are not
-        // reused.
+        // The files had more entries than the scan of the log has added. Remember their end, so that those queue
+        // offsets are not reused.
         if writer.on_disk.end > max {
             writer.next_before_restart =
                 self.end_after_truncation(physical_offset, writer.on_disk.end)?;
         }
-        let drops_entries = queue_offset < max;
+        let drops_entries = new_end < max;
         if drops_entries {
             tracing::info!(
                 topic = self.topic(),
                 queue = self.queue_id(),
-                from = queue_offset,
+                from = new_end,
                 to = max,
                 "entries beyond the end of the log dropped"
             );
-            self.resume_at(&mut writer, queue_offset)?;
+            self.resume_at(&mut writer, new_end)?;
         }
         let recovered = std::mem::take(&mut writer.on_disk);
-        let must_erase = drops_entries || recovered.dirty || recovered.end > queue_offset;
+        let must_erase = drops_entries || recovered.dirty || recovered.end > new_end;
         if must_erase {
-            self.files.erase_from(queue_offset * ENTRY_BYTES)?;
+            self.files.erase_from(new_end * ENTRY_BYTES)?;
             if let Some(files) = &self.ext_files {
                 files.erase_from(writer.ext.written())?;
             }
@@ -362,14 +362,14 @@ impl ConsumeQueue {
         let from = self.first_at_or_after(range.start.get(), end)?;
         self.walk(from, end, |entry| {
             let at = PhysicalOffset(entry.physical_offset);
-            let message = entry.is_written() && !entry.is_filler();
-            if message && range.contains(&at) {
+            let is_message = entry.is_written() && !entry.is_filler();
+            if is_message && range.contains(&at) {
                 out.push(RecordPlace {
                     at,
                     size: entry.size,
                 });
             }
-            !message || at < range.end
+            !is_message || at < range.end
         })
     }
 
@@ -410,9 +410,9 @@ impl ConsumeQueue {
         // Hold the lock, so that the queue cannot create a file with the name of one that is being deleted.
         let _writer = self.writer.lock();
         let min = self.stored_min();
-        let starts = self.files.list()?;
+        let file_starts = self.files.list()?;
         let mut deleted = 0;
-        for start in starts.iter().take(starts.len().saturating_sub(1)) {
+        for start in file_starts.iter().take(file_starts.len().saturating_sub(1)) {
             if start / ENTRY_BYTES + self.entries_per_file() > min {
                 break;
             }

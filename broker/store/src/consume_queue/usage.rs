@@ -74,11 +74,11 @@ impl QueueUsage {
 
 fn sampled_bytes(queue: &ConsumeQueue, offsets: Range<i64>) -> Result<i64, ReadError> {
     let step = ((offsets.end - offsets.start) / SAMPLE_RUNS).max(ENTRIES_PER_RUN);
-    let (mut sizes, mut run) = (RecordSizes::default(), Vec::new());
+    let (mut sizes, mut run_bytes) = (RecordSizes::default(), Vec::new());
     for from in offsets.clone().step_by(step as usize) {
         let count = ENTRIES_PER_RUN.min(offsets.end - from) as usize;
-        queue.read(from, count, &mut run, Blocking::Allowed)?;
-        entries(&run).for_each(|entry| sizes.add(&entry));
+        queue.read(from, count, &mut run_bytes, Blocking::Allowed)?;
+        entries(&run_bytes).for_each(|entry| sizes.add(&entry));
     }
     Ok(sizes.estimate_bytes(offsets))
 }

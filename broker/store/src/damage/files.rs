@@ -3,8 +3,8 @@
 //!
 //! - `damaged` lists the ranges that the consume queues omit. Fields: first offset, end offset, topic, queue id, queue
 //!   offset, reason. An unknown topic, queue id or queue offset is written as `-`.
-//! - `unrepaired` lists the ranges that wait for a copy from another replica. They may lie beyond the end of the log.
-//!   Fields: first offset, end offset.
+//! - `unrepaired` lists the ranges that are *waiting* for a copy from another replica. They may lie beyond the end of
+//!   the log. Fields: first offset, end offset.
 //!
 //! A range that is in `damaged` but not in `unrepaired` is given up for good.
 
@@ -69,14 +69,15 @@ impl DamageFiles {
         // Write `unrepaired` first. Otherwise a crash between the two writes could leave a waiting range only in
         // `damaged`, where it counts as given up.
         if self != old {
-            let line = |part: &Range<i64>| format!("{}\t{}\n", part.start, part.end);
+            let line = |range: &Range<i64>| format!("{}\t{}\n", range.start, range.end);
             write(UNREPAIRED, self.unrepaired.iter().map(line).collect())?;
         }
         if self.damaged != old.damaged || self.has_waiting_ranges() != old.has_waiting_ranges() {
-            let head = self.has_waiting_ranges().then(|| WAITING_MARKER.to_owned());
+            let marker_line = self.has_waiting_ranges().then(|| WAITING_MARKER.to_owned());
             write(
                 DAMAGED,
-                head.into_iter()
+                marker_line
+                    .into_iter()
                     .chain(self.damaged.iter().map(format_line))
                     .collect(),
             )?;

@@ -71,13 +71,13 @@ impl DamagedPart {
 
     /// The intersection of this part with a range of the log; `None` if it is empty.
     fn clamped_to(&self, kept: Range<i64>) -> Option<Self> {
-        let mut rest = self.clone();
-        rest.range.to = rest.range.to.min(PhysicalOffset(kept.end));
-        if rest.range.from.get() < kept.start {
-            rest.range.from = PhysicalOffset(kept.start);
-            rest.range.record = None;
+        let mut clamped = self.clone();
+        clamped.range.to = clamped.range.to.min(PhysicalOffset(kept.end));
+        if clamped.range.from.get() < kept.start {
+            clamped.range.from = PhysicalOffset(kept.start);
+            clamped.range.record = None;
         }
-        (rest.range.from < rest.range.to).then_some(rest)
+        (clamped.range.from < clamped.range.to).then_some(clamped)
     }
 }
 
@@ -270,13 +270,13 @@ impl DamageList {
 
     /// Removes a range from the list. A part that overlaps the range keeps its bytes outside of it.
     pub fn remove(&self, log_range: &Range<i64>) {
-        let around = |part: &DamagedPart| {
+        let pieces_outside = |part: &DamagedPart| {
             [
                 part.clamped_to(0..log_range.start),
                 part.clamped_to(log_range.end..i64::MAX),
             ]
         };
-        self.change(|parts| *parts = parts.iter().flat_map(around).flatten().collect());
+        self.change(|parts| *parts = parts.iter().flat_map(pieces_outside).flatten().collect());
     }
 
     pub(crate) fn set_state(&self, part: &DamagedPart, state: DamageState) {
@@ -301,7 +301,7 @@ impl DamageList {
     ) -> Result<(), StoreError> {
         // Recovery may find old damage again. A range stays `GivenUp` if both of its ends already have that state.
         let is_given_up = |at| self.state_at(at) == Some(DamageState::GivenUp);
-        let found = report.damaged.iter().map(|range| DamagedPart {
+        let found_parts = report.damaged.iter().map(|range| DamagedPart {
             range: range.clone(),
             state: match is_given_up(range.from) && is_given_up(range.to.plus(-1)) {
                 true => DamageState::GivenUp,
@@ -309,24 +309,24 @@ impl DamageList {
             },
         });
         let is_unscanned = |part: &DamagedPart| part.range.from < report.scanned_from;
-        let mut all: Vec<_> = self
+        let mut new_list: Vec<_> = self
             .select(DamageState::is_skipped_by_readers)
             .filter(is_unscanned)
-            .chain(found)
+            .chain(found_parts)
             .filter(|part| part.log_range().end > log_min)
             .filter_map(|part| part.clamped_to(0..report.end.get()))
             .chain(lost_end.map(DamagedPart::lost_end))
             .collect();
-        all.sort_by_key(|part| part.range.from);
+        new_list.sort_by_key(|part| part.range.from);
         // Recovery also reports missing log files outside the scanned range, and their ranges may overlap parts kept
         // from the old list. Trim the overlaps, because the list is binary-searched.
         let mut listed_end = 0;
         let trim_overlap = |part: &DamagedPart| {
-            let rest = part.clamped_to(listed_end..i64::MAX)?;
-            listed_end = rest.log_range().end;
-            Some(rest)
+            let trimmed = part.clamped_to(listed_end..i64::MAX)?;
+            listed_end = trimmed.log_range().end;
+            Some(trimmed)
         };
-        self.change(|parts| *parts = all.iter().filter_map(trim_overlap).collect());
+        self.change(|parts| *parts = new_list.iter().filter_map(trim_overlap).collect());
         self.save()
     }
 
@@ -397,21 +397,22 @@ mod tests {
         list.apply_recovery_report(&scan(0, found), 0, DamageState::GivenUp, None)
             .unwrap();
 
-        let again = DamageList::load(&disk, root).unwrap();
-        let at = |offset| again.contains(PhysicalOffset(offset));
+        let reloaded = DamageList::load(&disk, root).unwrap();
+        let at = |offset| reloaded.contains(PhysicalOffset(offset));
         assert_eq!(
             [at(99), at(100), at(199), at(200), at(899), at(900)],
             [false, true, true, false, true, false]
         );
-        assert_eq!(again.ranges()[0].record, Some(record));
-        assert_eq!(again.ranges()[0].reason, "body CRC");
+        assert_eq!(reloaded.ranges()[0].record, Some(record));
+        assert_eq!(reloaded.ranges()[0].reason, "body CRC");
 
-        // A later scan from 400 on finds no damage there. The older damage is removed when its log file is deleted.
-        again
+        // A later scan from 400 on no longer finds 500..900. The part 100..200 stays listed while the log starts at
+        // 150, and is forgotten once it starts at 200.
+        reloaded
             .apply_recovery_report(&scan(400, vec![]), 150, DamageState::GivenUp, None)
             .unwrap();
-        assert_eq!(again.ranges().len(), 1);
-        again
+        assert_eq!(reloaded.ranges().len(), 1);
+        reloaded
             .apply_recovery_report(&scan(400, vec![]), 200, DamageState::GivenUp, None)
             .unwrap();
         assert_eq!(DamageList::load(&disk, root).unwrap().ranges(), []);

@@ -128,7 +128,8 @@ impl Checkpointer {
             self.dispatcher.position().get(),
             self.dispatcher.store_timestamp(),
         );
-        self.queues.flush(0)?;
+        let min_dirty_pages = 0;
+        self.queues.flush(min_dirty_pages)?;
         self.queues.release_idle_memory();
         self.queues.write_queue_list()?;
         // A timestamp of 0 means that no record is known yet.

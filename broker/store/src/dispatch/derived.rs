@@ -91,7 +91,7 @@ impl Derived for DerivedData<'_> {
         let topics_without_queues = self.queues.load(was_clean_shutdown, trusted_below)?;
         // Find out which topics were deleted.
         match dispatched {
-            // mini-MQ ran last. It records deletions in the queue list, and `read_catalogue` says whether that exists.
+            // mini-MQ ran last, and records deletions in the queue list. `read_catalogue` says whether the list exists.
             Some(dispatched) if self.queues.read_catalogue(was_clean_shutdown)? => {
                 self.deletions = self.queues.deletions(checkpoint);
                 self.complete_below = if was_clean_shutdown { dispatched } else { 0 };
@@ -118,14 +118,16 @@ impl Derived for DerivedData<'_> {
     }
 
     fn see(&mut self, record: &RecordRef<'_>) -> Result<(), StoreError> {
-        self.pre_recovery.observe(record, true);
+        let is_intact = true;
+        self.pre_recovery.observe(record, is_intact);
         Ok(())
     }
 
     fn see_damaged(&mut self, record: &RecordRef<'_>) {
         // What a slave truncates is not lost: it copies that range again.
         if !self.is_truncating {
-            self.pre_recovery.observe(record, false);
+            let is_intact = false;
+            self.pre_recovery.observe(record, is_intact);
         }
     }
 
@@ -176,11 +178,12 @@ impl Derived for DerivedData<'_> {
             true => i64::MAX,
             false => log_min,
         };
+        let no_filter_bits: &[u8] = &[];
         add_to_queue(
             self.queues,
             &mut self.queue_cache,
             record,
-            &[],
+            no_filter_bits,
             WhenFull::KeepInMemory,
             restart_below,
         )

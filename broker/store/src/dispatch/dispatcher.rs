@@ -83,7 +83,7 @@ pub trait FilterBits: Send + Sync {
 pub struct Dispatcher {
     log: Arc<CommitLog>,
     queues: Arc<ConsumeQueues>,
-    /// Shut while dispatch fails.
+    /// Closed while dispatch fails.
     gate: Arc<Gate>,
     listener: RwLock<Option<Arc<dyn DispatchListener>>>,
     filter_bits: RwLock<Option<Arc<dyn FilterBits>>>,
@@ -321,7 +321,7 @@ impl Dispatcher {
     /// While dispatch fails, the store refuses new messages, because no consumer could read them.
     fn set_failure(&self, reason: Option<String>) {
         let mut failure = self.failure.lock();
-        if failure.as_ref().map(|t| &t.reason) == reason.as_ref() {
+        if failure.as_ref().map(|refusal| &refusal.reason) == reason.as_ref() {
             return;
         }
         *failure = reason.map(|reason| {
@@ -374,8 +374,16 @@ impl Dispatcher {
             if let Some(filter_bits) = &filter_bits {
                 filter_bits.bits_of(record, bits);
             }
-            // Only recovery may empty a queue, so `restart_below` returns 0, an offset at which no record ends.
-            add_to_queue(&self.queues, recent, record, bits, WhenFull::Fail, |_| 0)
+            // Only recovery may empty a queue. No record ends at offset 0, so no queue is emptied here.
+            let restart_below = |_topic: &str| 0;
+            add_to_queue(
+                &self.queues,
+                recent,
+                record,
+                bits,
+                WhenFull::Fail,
+                restart_below,
+            )
         });
         if let Ok(BatchEnd::Until(to) | BatchEnd::Stuck { at: to, .. }) = batch {
             self.advance(from, to, timestamp, messages);
@@ -508,8 +516,8 @@ pub(super) struct RecentQueues {
 }
 
 impl RecentQueues {
-    /// Each queue has only one possible slot, so spare slots are needed to keep collisions rare. This many, of 8 bytes
-    /// each, suffice for about ten thousand busy queues.
+    /// Each queue has only one possible slot, so spare slots are needed to keep collisions rare. This many slots, of 8
+    /// bytes each, suffice for about ten thousand busy queues.
     const SLOTS: usize = 32 * 1024;
 
     /// Creates the queue if necessary.

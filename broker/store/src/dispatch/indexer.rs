@@ -152,7 +152,8 @@ impl Indexer {
                     }
                 }
                 Err(error) => {
-                    if !std::mem::replace(&mut failing, true) {
+                    let was_failing = std::mem::replace(&mut failing, true);
+                    if !was_failing {
                         tracing::error!(
                             %error,
                             "the index cannot be written; queries by key miss newer messages; retrying"

@@ -1,5 +1,5 @@
-//! Separate threads follow the commit log to fill the consume queues and the key index, so slow indexing never delays
-//! consumers.
+//! Two threads follow the commit log: the dispatcher fills the consume queues, and the indexer fills the key index.
+//! They are separate so that slow indexing never delays consumers.
 //!
 //! In log offsets, the indexer never passes the dispatcher, the dispatcher never passes `CommitLog::dispatch_limit`,
 //! and that limit never passes the readable end of the log.

@@ -36,7 +36,7 @@ pub(super) struct LogTailer {
 pub(super) enum BatchEnd {
     /// The batch ended at this offset. There may be more records.
     Until(i64),
-    /// There is no record at this offset, and it is not known to be damaged. Dispatch cannot continue.
+    /// There is no record at this offset, nor a damaged range that readers skip. Dispatch cannot continue.
     Stuck { at: i64, reason: String },
 }
 
@@ -73,21 +73,21 @@ impl LogTailer {
         let from = from.max(self.log.min_offset().get());
         self.scanner.seek(from);
         self.recent.seek(from);
-        let end = limit.min(from.saturating_add(BATCH_BYTES));
+        let batch_end = limit.min(from.saturating_add(BATCH_BYTES));
         loop {
             let at = self.scanner.position();
-            if at >= end {
+            if at >= batch_end {
                 return Ok(BatchEnd::Until(at));
             }
-            if let Some(end) = self.end_of_range_without_record(at) {
-                if end > limit {
+            if let Some(range_end) = self.end_of_range_without_record(at) {
+                if range_end > limit {
                     return Ok(BatchEnd::Until(at));
                 }
-                self.scanner.seek(end);
+                self.scanner.seek(range_end);
                 continue;
             }
-            if let Some(end) = self.visit_recent(at, limit, &mut visit)? {
-                self.scanner.seek(end);
+            if let Some(record_end) = self.visit_recent(at, limit, &mut visit)? {
+                self.scanner.seek(record_end);
                 continue;
             }
             let next = match self.scanner.step(limit)? {
@@ -96,8 +96,8 @@ impl LogTailer {
                 Step::CaughtUp if at < self.log.min_offset().get() => self.log.min_offset().get(),
                 Step::CaughtUp => return Ok(BatchEnd::Until(at)),
                 Step::EndOfFile => {
-                    // The scanner has skipped the end mark. If a slave has received only a part of the mark, it extends
-                    // beyond `limit`, so stop before it.
+                    // The scanner has skipped the end mark. If a slave has received only a part of the mark, the mark
+                    // extends beyond `limit`, so stop before it.
                     if self.scanner.position() > limit {
                         return Ok(BatchEnd::Until(at));
                     }
@@ -257,6 +257,10 @@ mod tests {
             Ok(())
         });
         assert_eq!(batch.unwrap(), BatchEnd::Until(end));
-        assert_eq!(visited, [0, 2]);
+        assert_eq!(
+            visited,
+            [0, 2],
+            "only the last file outlives the first visit"
+        );
     }
 }

@@ -14,6 +14,8 @@ use super::table::Index;
 use crate::error::StoreError;
 
 const ENTRIES_PER_READ: u32 = 1024;
+/// The number of a file's first entry. In a slot or a link, 0 means no entry.
+const FIRST_ENTRY: u32 = 1;
 
 /// Whether an error shows that the disk has lost a file or a part of it.
 pub(super) fn is_data_loss(error: &StoreError) -> bool {
@@ -24,7 +26,7 @@ pub(super) fn is_data_loss(error: &StoreError) -> bool {
     )
 }
 
-/// The keys that the index should have. Maps log offset and key hash to store time.
+/// The keys that the index should have. Maps `(log offset, key hash)` to the record's store time.
 type ExpectedKeys = HashMap<(i64, i32), i64>;
 
 impl Index {
@@ -47,7 +49,7 @@ impl Index {
                 searched => searched?,
             }
         }
-        Ok(expected.into_keys().map(|(physical, _)| physical).min())
+        Ok(expected.into_keys().map(|(log_offset, _)| log_offset).min())
     }
 
     /// A check for each file whose last record lies in this range of the log.
@@ -56,13 +58,14 @@ impl Index {
         let checks = files.into_iter().map(|file| ChainCheck {
             header: file.header(),
             file,
-            next_entry: 1,
+            next_entry: FIRST_ENTRY,
             next_slot_page: 0,
             heads: Vec::new(),
         });
         checks
             .filter(|check| {
-                check.header.next_entry > 1 && log_range.contains(&check.end_physical())
+                let has_entries = check.header.next_entry > FIRST_ENTRY;
+                has_entries && log_range.contains(&check.end_physical())
             })
             .collect()
     }
@@ -79,7 +82,7 @@ fn remove_found(
         return Ok(());
     }
     // Entries are in log order. Bisect until the start of the range is at most one read away.
-    let (mut low, mut high) = (1, header.next_entry);
+    let (mut low, mut high) = (FIRST_ENTRY, header.next_entry);
     while high - low > ENTRIES_PER_READ {
         let middle = low.midpoint(high);
         match file.entries(middle..middle + 1)?.pop() {
@@ -109,13 +112,14 @@ fn remove_found(
 /// Whether the times in an entry and in the header agree with the record's store time. Queries select files and entries
 /// by these times.
 fn timestamps_match(header: &Header, number: u32, entry: &Entry, timestamp: i64) -> bool {
-    let is_right = match number {
+    let is_entry_time_right = match number {
         // The first entry sets the begin time. Its own seconds cannot be verified, because they count from the end time
         // of the previous file, which may have been deleted.
-        1 => header.begin_timestamp == timestamp && entry.seconds >= 0,
+        FIRST_ENTRY => header.begin_timestamp == timestamp && entry.seconds >= 0,
         _ => entry.seconds == header.seconds_since_begin(timestamp),
     };
-    is_right && (number + 1 < header.next_entry || header.end_timestamp == timestamp)
+    let has_later_entry = number + 1 < header.next_entry;
+    is_entry_time_right && (has_later_entry || header.end_timestamp == timestamp)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,5 +1,9 @@
 //! One file of the key index (`IndexFile` of RocketMQ 4.9.8).
 //!
+//! The file is a hash table. Each *slot* holds the number of its newest *entry*, and each entry the number of the
+//! slot's previous entry. Entries are numbered from 1, and 0 means none. The *geometry* is how many slots and entries
+//! the file has.
+//!
 //! A key reaches the disk in three steps:
 //!
 //! 1. `put` adds its entry, and updates slot and header, all in memory. `select` finds the key from now on.
@@ -127,10 +131,11 @@ impl IndexFile {
         file.read_at(&mut entry, self.geometry.entry_position(last))
             .map_err(self.error("read"))?;
         let entry = Entry::decode(&entry);
-        let at = self
+        let slot_position = self
             .geometry
             .slot_position(self.geometry.slot_of(entry.key_hash));
-        file.read_at(&mut slot, at).map_err(self.error("read"))?;
+        file.read_at(&mut slot, slot_position)
+            .map_err(self.error("read"))?;
         Ok(entry.physical == header.end_physical
             && (!with_slots || u32::from_be_bytes(slot) >= last))
     }
@@ -219,9 +224,8 @@ impl IndexFile {
         header: &Header,
     ) -> Result<(), StoreError> {
         let mut state = self.state.lock();
-        // A concurrent flush has already written a newer header: the indexer flushes a file when it becomes full, and
-        // can overtake the checkpointer. Keep that header, because a full file gets no later flush that would restore
-        // it.
+        // A concurrent flush may have written a newer header already: the indexer flushes a file that has become full,
+        // and can overtake the checkpointer's flush. Keep the newer header, because a full file is not flushed again.
         if header.next_entry < state.flushed_count {
             return Ok(());
         }
@@ -244,10 +248,11 @@ impl IndexFile {
         state.slots.reset();
         state.is_dirty = true;
         let (mut slots_used, mut number) = (0, 1);
-        let count = state.header.next_entry;
+        let end_number = state.header.next_entry;
         let mut bytes = vec![0; ENTRIES_PER_READ * ENTRY_LEN];
-        while number < count {
-            let block = &mut bytes[..((count - number) as usize).min(ENTRIES_PER_READ) * ENTRY_LEN];
+        while number < end_number {
+            let block =
+                &mut bytes[..((end_number - number) as usize).min(ENTRIES_PER_READ) * ENTRY_LEN];
             file.read_at(block, self.geometry.entry_position(number))
                 .map_err(self.error("read"))?;
             for entry in block.as_chunks().0.iter().map(Entry::decode) {
@@ -398,9 +403,13 @@ impl State {
     fn entry(&self, geometry: Geometry, file: &dyn DiskFile, number: u32) -> io::Result<Entry> {
         let mut bytes = [0; ENTRY_LEN];
         match number.checked_sub(self.first_unwritten_number()) {
-            Some(at) => {
-                let pending = self.unwritten_entries.as_chunks().0.get(at as usize);
-                bytes = *pending.ok_or(io::ErrorKind::InvalidData)?;
+            Some(index_in_buffer) => {
+                let unwritten = self
+                    .unwritten_entries
+                    .as_chunks()
+                    .0
+                    .get(index_in_buffer as usize);
+                bytes = *unwritten.ok_or(io::ErrorKind::InvalidData)?;
             }
             None => {
                 file.read_at(&mut bytes, geometry.entry_position(number))?;

@@ -178,9 +178,9 @@ mod tests {
             entries: 20,
         };
         let mut bytes = Header::following(0, 0).encode();
-        for (count, read) in [(0i32, 1), (-5, 1), (7, 7), (i32::MAX, 20)] {
-            bytes[36..].copy_from_slice(&count.to_be_bytes());
-            assert_eq!(Header::decode(&bytes, geometry).next_entry, read);
+        for (stored, decoded) in [(0i32, 1), (-5, 1), (7, 7), (i32::MAX, 20)] {
+            bytes[36..].copy_from_slice(&stored.to_be_bytes());
+            assert_eq!(Header::decode(&bytes, geometry).next_entry, decoded);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! A write-back cache for the slots of an index file.
+//! A write-back cache for the hash slots of an index file. A slot holds the number of the newest entry of its chain, or
+//! 0 if it has none.
 //!
 //! Slots are cached in pages of 4 KiB. A page is read when it is first changed and written when the file is flushed, so
 //! that adding a key usually needs no system call.
@@ -62,7 +63,7 @@ impl Slots {
     }
 
     pub(super) fn get_mut(&mut self, slot: u32, file: &dyn DiskFile) -> io::Result<&mut u32> {
-        let (number, at) = (
+        let (number, index_in_page) = (
             slot as usize / SLOTS_PER_PAGE,
             slot as usize % SLOTS_PER_PAGE,
         );
@@ -79,7 +80,7 @@ impl Slots {
             )?),
         };
         page.dirty = true;
-        Ok(&mut page.slots[at])
+        Ok(&mut page.slots[index_in_page])
     }
 
     pub(super) fn reset(&mut self) {
@@ -142,9 +143,9 @@ impl Slots {
     }
 }
 
-fn read_page(file: &dyn DiskFile, at: u64) -> io::Result<Page> {
+fn read_page(file: &dyn DiskFile, file_position: u64) -> io::Result<Page> {
     let mut bytes = EMPTY_PAGE;
-    file.read_at(&mut bytes, at)?;
+    file.read_at(&mut bytes, file_position)?;
     let mut slots = Box::new([0; SLOTS_PER_PAGE]);
     if bytes != EMPTY_PAGE {
         for (slot, bytes) in slots.iter_mut().zip(bytes.as_chunks().0) {

@@ -111,7 +111,8 @@ impl Index {
         for (at, file) in files.iter().enumerate() {
             // After an unclean stop, the last file's slots on disk are stale, because they were rebuilt only in memory.
             let is_rebuilt = !was_clean_shutdown && at + 1 == files.len();
-            if !file.fits_geometry(!is_rebuilt)? {
+            let with_slots = !is_rebuilt;
+            if !file.fits_geometry(with_slots)? {
                 tracing::warn!(
                     path = %file.path().display(),
                     "the index file was made with another maxHashSlotNum: built again from the log"
@@ -139,6 +140,7 @@ impl Index {
         self.recover_next_position()
     }
 
+    /// Deletes the first file for which `should_drop` is true, and all later ones.
     fn drop_from(&self, should_drop: impl Fn(&Header) -> bool) -> Result<(), StoreError> {
         let keep = self
             .files
@@ -174,6 +176,7 @@ impl Index {
                 let in_file = file.count_trailing_entries_of(next.log_offset)?;
                 next.index_in_record += in_file;
                 // If this file also has entries of an earlier record, older files have no keys of the last record.
+                // Entries are numbered from 1.
                 if in_file + 1 < file.header().next_entry {
                     break;
                 }
@@ -187,7 +190,7 @@ impl Index {
         self.files.read().last().map(Arc::clone)
     }
 
-    /// Offset of the first record that must be added; 0 without files.
+    /// The log offset from which records must be added to the index; 0 without files.
     pub fn needed_from(&self) -> i64 {
         self.last().map_or(0, |last| last.header().end_physical)
     }
@@ -211,6 +214,7 @@ impl Index {
             None => self.add_file()?,
         };
         let mut next = self.next.lock();
+        // `put` returns false if the file fills up before all keys are added.
         while !file.put(keys, &mut next)? {
             file.flush()?;
             file = self.add_file()?;

@@ -1,6 +1,6 @@
 //! Reads and checks all entries of a key-index file in order, for tools that read a store without opening it.
 //!
-//! A file does not store its geometry, so this module can also infer it.
+//! A file does not store its *geometry*, the numbers of its hash slots and entries, so this module can also infer them.
 
 use std::path::{Path, PathBuf};
 
@@ -44,7 +44,10 @@ impl IndexEntries {
         };
         let (header, problem) = match header_bytes.first_chunk::<HEADER_LEN>() {
             Some(head) => (Header::decode(head, geometry), None),
-            None => (Header::following(0, 0), Some("no header".to_owned())),
+            None => {
+                let empty_header = Header::following(0, 0);
+                (empty_header, Some("no header".to_owned()))
+            }
         };
         Self {
             path,
@@ -183,9 +186,9 @@ fn infer_geometry(bytes: &[u8]) -> Option<(u32, u32)> {
     let head: &[u8; HEADER_LEN] = bytes.first_chunk()?;
     let after_header = (bytes.len() - HEADER_LEN) as u64;
     let with_entries = |entries: u32| {
-        let rest = after_header.checked_sub(ENTRY_LEN as u64 * u64::from(entries))?;
-        let slots = u32::try_from(rest / SLOT_LEN).ok()?;
-        (slots > 0 && rest.is_multiple_of(SLOT_LEN)).then_some(Geometry { slots, entries })
+        let slot_bytes = after_header.checked_sub(ENTRY_LEN as u64 * u64::from(entries))?;
+        let slots = u32::try_from(slot_bytes / SLOT_LEN).ok()?;
+        (slots > 0 && slot_bytes.is_multiple_of(SLOT_LEN)).then_some(Geometry { slots, entries })
     };
     // The geometry is not known yet, so decode the header with one that allows any number of entries.
     let unlimited = Geometry {
@@ -219,7 +222,9 @@ fn is_consistent(bytes: &[u8], header: &Header, geometry: Geometry) -> bool {
     // Exclude an unused entry, because its zeros would match a header whose last record is at log offset 0.
     let is_last =
         |entry: Entry| entry.physical == header.end_physical && entry.encode() != [0; ENTRY_LEN];
-    if header.next_entry < 2 || !entry(header.next_entry - 1).is_some_and(is_last) {
+    // Entries are numbered from 1.
+    let is_empty = header.next_entry < 2;
+    if is_empty || !entry(header.next_entry - 1).is_some_and(is_last) {
         return false;
     }
     let mut previous_log_offset = i64::MIN;

@@ -53,11 +53,11 @@ impl Disk for RealDisk {
                 kind if kind.is_symlink() => Some(fs::metadata(entry.path())?),
                 _ => Some(entry.metadata()?),
             };
-            let file = metadata.filter(|metadata| !metadata.is_dir());
+            let file_metadata = metadata.filter(|metadata| !metadata.is_dir());
             list.push(FolderEntry {
                 name: entry.file_name().to_string_lossy().into_owned(),
-                len: file.as_ref().map_or(0, fs::Metadata::len),
-                is_folder: file.is_none(),
+                len: file_metadata.as_ref().map_or(0, fs::Metadata::len),
+                is_folder: file_metadata.is_none(),
             });
         }
         list.sort_by(|a, b| a.name.cmp(&b.name));
@@ -333,7 +333,8 @@ mod tests {
         }
     }
 
-    /// At the end of a file the system returns the same 0 that Linux 5.9 and 5.10 may return anywhere.
+    /// On Linux 5.9 and 5.10, a read without waiting may return 0 bytes anywhere in a file. The test provokes that
+    /// result by reading at the file's end.
     #[test]
     fn without_waiting_a_read_of_0_bytes_is_not_taken_for_the_end_of_the_file() {
         let file = tempfile::tempfile().unwrap();

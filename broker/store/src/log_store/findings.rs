@@ -55,15 +55,15 @@ pub(super) fn record_lost_start(
         )
         .map(drop);
     }
-    let (folders, size) = (
+    let (folders, file_size) = (
         LogFolders::from_config(config),
         config.mapped_file_size_commit_log,
     );
-    let path_of = |base| folders.path_for_new_file(disk, base, size as i64);
-    for path in lost.step_by(size as usize).filter_map(path_of) {
+    let path_of = |base| folders.path_for_new_file(disk, base, file_size as i64);
+    for path in lost.step_by(file_size as usize).filter_map(path_of) {
         // The files are sparse, because somebody may have deleted the originals to free a full disk.
         disk.create(&path)
-            .and_then(|file| file.set_len(size))
+            .and_then(|file| file.set_len(file_size))
             .map_err(|error| StoreError::io(&path, "create", error))?;
     }
     Ok(())
@@ -95,7 +95,7 @@ pub(super) fn record_findings(
     }
 
     let root = &scan.config.store_path_root_dir;
-    let copy_as = |kind| {
+    let quarantine_trailing_as = |kind| {
         quarantine(
             disk,
             root,
@@ -112,10 +112,10 @@ pub(super) fn record_findings(
     if unrecoverable.is_some()
         || truncates_intact_records && matches!(scan.tail.torn, TornWrites::ZerosFrom(_))
     {
-        let copy = copy_as(QuarantineKind::Stranded)?;
+        let copy = quarantine_trailing_as(QuarantineKind::Stranded)?;
         tracing::error!(end, copy = %copy.display(), "the log is shorter than it was");
     } else if trailing.records_end.is_some() {
-        match copy_as(QuarantineKind::Plain) {
+        match quarantine_trailing_as(QuarantineKind::Plain) {
             Ok(copy) => {
                 tracing::warn!(end, copy = %copy.display(), "the records behind the end of the log are put aside")
             }
@@ -154,6 +154,7 @@ fn lost_end(scan: &Scan<'_>, scanned: &ScanResult, damage: &DamageList) -> Optio
         .tail
         .safe_offset
         .max(trailing_end.max(awaiting_repair_end).unwrap_or(0));
+    // `max_end` is where a slave truncates its log to match its master's.
     let lost = scanned.report.end.get()..former_end.min(scan.max_end);
     (!lost.is_empty() && !scan.files.is_empty()).then_some(lost)
 }

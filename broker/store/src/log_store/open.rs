@@ -84,7 +84,7 @@ pub(crate) fn lock(disk: &dyn Disk, root: &Path) -> Result<Box<dyn Any + Send + 
     })
 }
 
-/// Finds the end of the log, gives `derived` the records that it lacks, and truncates both at that end.
+/// Finds the end of the log, and gives `derived` the records that it lacks. Truncates log and `derived` at that end.
 fn recover(
     config: &StoreConfig,
     shared_disk: &Arc<dyn Disk>,
@@ -100,9 +100,9 @@ fn recover(
     let mut checkpoint = checkpoint_file.content;
     let sync_flush = config.flush_disk_type == FlushDiskType::SyncFlush;
     let epochs = Epochs::load(shared_disk, root, clean, sync_flush, &checkpoint)?;
-    let size = config.mapped_file_size_commit_log as i64;
+    let file_size = config.mapped_file_size_commit_log as i64;
     let mut extended_files = Vec::new();
-    let mut files = folders.load(shared_disk, size, &mut extended_files)?;
+    let mut files = folders.load(shared_disk, file_size, &mut extended_files)?;
 
     // A slave may have scheduled a truncation (`cut`) to match its master. If nothing would remain, empty the store.
     let truncate_at = epochs.content().and_then(|content| content.cut);
@@ -132,7 +132,7 @@ fn recover(
     if let Some(lost) = lost_start {
         // List the files again, because a replicated store recreates the lost ones with zeros, for a later repair.
         record_lost_start(disk, config, &epochs, lost)?;
-        files = folders.load(shared_disk, size, &mut extended_files)?;
+        files = folders.load(shared_disk, file_size, &mut extended_files)?;
     }
     let files = Arc::new(files);
     let ever_dispatched = PhysicalOffset(checkpoint.entered_offset.unwrap_or(0));
@@ -161,7 +161,7 @@ fn recover(
 
     let end = scanned.report.end.get();
     let (files, writable_file) = truncate_files(disk, &files, end, &mut scanned.report)?;
-    // The scan has seen only a part of the log, so take the other queues' next offsets from the consume queues.
+    // A queue may have no record in the scanned part of the log, so also take the next offsets from the consume queues.
     derived.next_offsets(&mut |topic, queue_id, next| {
         scanned.queues.raise(topic, queue_id, next.get())
     });
@@ -271,7 +271,7 @@ fn start(
         ..
     } = recovered;
     let end = scanned.report.end.get();
-    let last_stored = match scanned.last_store_timestamp {
+    let last_store_timestamp = match scanned.last_store_timestamp {
         // The scan found no record, so use the checkpoint's store time.
         0 => old_checkpoint.physic_timestamp,
         stored => stored,
@@ -287,7 +287,7 @@ fn start(
         Arc::clone(&disk),
         files,
         end,
-        last_stored,
+        last_store_timestamp,
         Arc::clone(&counters),
         Arc::clone(&checkpoint),
     ));
@@ -315,7 +315,7 @@ fn start(
     );
     mark_running(&*disk, config)?;
     let epochs_before_start = update_epochs(config, &epochs, &log, high_watermark)?;
-    let (preallocator_threads, threads) = if disk.is_without_threads() {
+    let (preallocator_threads, flusher_threads) = if disk.is_without_threads() {
         preallocator.run_inline();
         (Vec::new(), Vec::new())
     } else {
@@ -339,7 +339,7 @@ fn start(
         next_file_timeout: Duration::from_millis(config.next_file_timeout_ms),
         preallocator_threads: Mutex::new(preallocator_threads),
         has_panicked: false.into(),
-        threads: Mutex::new(threads),
+        threads: Mutex::new(flusher_threads),
         folder_lock: Mutex::new(Some(lock)),
     })
 }
@@ -391,8 +391,8 @@ fn open_checkpoint(
     // Queue entries from `dispatched_from` on were rewritten, and are not on disk before the next flush.
     checkpoint.reset_after_recovery(end, recovered.scanned.dispatched_from);
     checkpoint.raise_confirmed(recovered.confirmed.min(end));
-    // Write the file at once in three cases. The first is an offset beyond the log's end. A later recovery would trust
-    // it, and treat the new records below it as flushed, dispatched or confirmed. Below `entered_offset`, it would
+    // Write the file at once in three cases. The first is an offset beyond the log's end. A later recovery would treat
+    // the new records below that offset as flushed, dispatched or confirmed. Below `entered_offset`, recovery would
     // assume that a record without a queue belongs to a deleted topic.
     let is_too_high = [
         old_checkpoint.flushed_offset,
@@ -404,12 +404,12 @@ fn open_checkpoint(
     .any(|offset| offset > Some(end));
     // The second is a file without `flushed_offset`. The next recovery could then not recognise a torn tail. It would
     // also assume that RocketMQ has used the store, and ignore the files `damaged` and `epochs`.
-    let lacks_offset = old_checkpoint.flushed_offset.is_none();
+    let lacks_flushed_offset = old_checkpoint.flushed_offset.is_none();
     // The third is a scheduled truncation. An earlier attempt may have been killed between lowering the offsets and
     // syncing them. A power cut would then bring the old offsets back.
     let epochs = recovered.epochs.content();
     let is_truncating = epochs.is_some_and(|content| content.cut.is_some());
-    if is_too_high || lacks_offset || is_truncating {
+    if is_too_high || lacks_flushed_offset || is_truncating {
         checkpoint.write()?;
     }
     Ok(checkpoint)
@@ -445,8 +445,8 @@ fn truncate_files(
             .map_err(|error| StoreError::io(&file.path, "remove", error))?;
         report.deleted.push(file.path.clone());
     }
-    let last = kept.last().filter(|file| end < file.end());
-    if let Some(file) = last {
+    let file_with_room = kept.last().filter(|file| end < file.end());
+    if let Some(file) = file_with_room {
         let from = file.position_of(end);
         // Zero the rest of the file, or a later recovery could mistake old bytes for records. Then allocate any holes
         // while errors can still be reported. On a full disk, a write to a hole through the mapping would crash the
@@ -466,20 +466,20 @@ fn truncate_files(
             .sync_data()
             .map_err(|error| StoreError::io(&file.path, "sync", error))?;
     }
-    let mut current = None;
-    if let Some(file) = last {
+    let mut writable_file = None;
+    if let Some(file) = file_with_room {
         let from = usize::try_from(file.position_of(end)).unwrap_or(0);
         let region = file
             .map(from)
             .map_err(|error| StoreError::io(&file.path, "map", error))?;
-        current = region.writer().map(|writer| (Arc::clone(file), writer));
+        writable_file = region.writer().map(|writer| (Arc::clone(file), writer));
     }
     for file in &beyond_end {
         let folder = file.path.parent().unwrap_or(Path::new("."));
         disk.sync_folder(folder)
             .map_err(|error| StoreError::io(folder, "sync", error))?;
     }
-    Ok((kept, current))
+    Ok((kept, writable_file))
 }
 
 fn log_report(report: &RecoveryReport) {

@@ -40,8 +40,8 @@ pub enum QuarantineKind {
 
 impl QuarantineKind {
     fn of_file(name: &str) -> Self {
-        let mut marked = [Self::Stranded, Self::LostStart].into_iter();
-        marked
+        let mut kinds_with_suffix = [Self::Stranded, Self::LostStart].into_iter();
+        kinds_with_suffix
             .find(|kind| name.ends_with(kind.suffix()))
             .unwrap_or(Self::Plain)
     }
@@ -139,7 +139,7 @@ pub(super) fn quarantine(
     range: Range<i64>,
     kind: QuarantineKind,
 ) -> Result<PathBuf, StoreError> {
-    let log = LogScanner::over_files(Arc::clone(files), range.start, VerifyBody::Skip);
+    let scanner = LogScanner::over_files(Arc::clone(files), range.start, VerifyBody::Skip);
     let suffix = kind.suffix();
     let folder = root.join(QUARANTINE_FOLDER);
     let temporary = folder.join("tmp");
@@ -152,7 +152,7 @@ pub(super) fn quarantine(
     }
     let copy = || {
         disk.create_private_folder(&folder)?;
-        write_copy(&*disk.create(&temporary)?, log, range)?;
+        write_copy(&*disk.create(&temporary)?, scanner, range)?;
         disk.rename(&temporary, &path)?;
         disk.sync_folder(&folder)?;
         disk.sync_folder(root)
@@ -168,7 +168,11 @@ pub(super) fn quarantine(
     Ok(path)
 }
 
-fn write_copy(file: &dyn DiskFile, mut log: LogScanner, range: Range<i64>) -> std::io::Result<()> {
+fn write_copy(
+    file: &dyn DiskFile,
+    mut scanner: LogScanner,
+    range: Range<i64>,
+) -> std::io::Result<()> {
     file.set_len(0)?;
     if !range.is_empty() {
         file.allocate(0, range.end.abs_diff(range.start))?;
@@ -176,7 +180,7 @@ fn write_copy(file: &dyn DiskFile, mut log: LogScanner, range: Range<i64>) -> st
     let mut at = range.start;
     while at < range.end {
         let len = COPY_LEN.min(usize::try_from(range.end - at).unwrap_or(usize::MAX));
-        let bytes = log.peek(at, len).map_err(std::io::Error::other)?;
+        let bytes = scanner.peek(at, len).map_err(std::io::Error::other)?;
         if bytes.is_empty() {
             // A file of the log is missing, so the copy keeps its zeros here.
             at += SECTOR_SIZE as i64 - at % SECTOR_SIZE as i64;
@@ -191,7 +195,7 @@ fn write_copy(file: &dyn DiskFile, mut log: LogScanner, range: Range<i64>) -> st
 pub(super) fn wipe_store(
     disk: &dyn Disk,
     root: &Path,
-    log: &[Arc<LogFile>],
+    log_files: &[Arc<LogFile>],
 ) -> Result<(), StoreError> {
     for path in DERIVED_FOLDERS.map(|name| root.join(name)) {
         remove_tree(disk, &path).map_err(|error| StoreError::io(&path, "remove", error))?;
@@ -205,7 +209,7 @@ pub(super) fn wipe_store(
     for path in DERIVED_FILES.map(|name| root.join(name)) {
         remove(&path)?;
     }
-    log.iter().try_for_each(|file| remove(&file.path))?;
+    log_files.iter().try_for_each(|file| remove(&file.path))?;
     // Delete the checkpoint last. Recovery honours the truncation point in `epochs` only while a checkpoint exists, so
     // until here a crash makes the next start repeat the wipe.
     remove(&root.join("checkpoint"))

@@ -202,7 +202,7 @@ impl<'a> TieredQueue<'a> {
             return Ok(start);
         };
         let log_min = self.reader.log.min_offset().get();
-        let mut time_of = |at, _| self.reader.time_at(at).ok().flatten();
+        let mut time_of = |log_offset, _size| self.reader.time_at(log_offset).ok().flatten();
         let entry_at = |offset| Ok(self.reader.entries(&queue, offset..offset + 1)?.pop());
         Ok(queue
             .offset_by_time(time_ms, log_min, entry_at, &mut time_of)?
@@ -265,9 +265,9 @@ impl<'a> TieredQueue<'a> {
             behind_bytes: 0,
             suggest_pulling_from_slave: false,
         };
-        // `archive_containing` would be wrong here, because it reads the archive's start again. If expiry had just
-        // moved that start past `offset`, the scan would be skipped, and `after_gap` would move the consumer past the
-        // whole archive.
+        // Do not use `archive_containing` here, because it reads the archive's start again. If expiry had just moved
+        // that start past `offset`, the scan would be skipped, and `after_gap` would move the consumer past the whole
+        // archive.
         let should_scan_archive = offset >= start
             && self
                 .archived()
@@ -307,6 +307,7 @@ fn passes_filter(filter: &mut dyn MessageFilter, record: &[u8]) -> bool {
     if filter.matches_all() {
         return true;
     }
-    let tags = RecordRef::parse_slice(record).map(|record| tags_code(record.tags()));
-    filter.matches_entry(tags.ok(), None) && filter.matches_record(record)
+    let tag_hash = RecordRef::parse_slice(record).map(|record| tags_code(record.tags()));
+    let extension_unit = None;
+    filter.matches_entry(tag_hash.ok(), extension_unit) && filter.matches_record(record)
 }

@@ -116,6 +116,7 @@ mod tests {
         assert!(blocks.find(0, 1).is_none());
         blocks.insert(&block(1));
         blocks.insert(&block(2));
+        // Each byte of a block is the block's number.
         let found = |at, len| {
             let span = blocks.find(at, len)?;
             Some(span.get(at, len).unwrap()[0])
@@ -125,11 +126,11 @@ mod tests {
         assert_eq!(
             found(3 * BLOCK_LEN - 10, OVERLAP + 11),
             None,
-            "only a part is there"
+            "the range ends one byte beyond the overlap"
         );
-        let later = 1 + CACHED_BLOCKS as i64;
-        assert_eq!(found(later * BLOCK_LEN, 10), None);
-        blocks.insert(&block(later));
+        let block_in_same_slot = 1 + CACHED_BLOCKS as i64;
+        assert_eq!(found(block_in_same_slot * BLOCK_LEN, 10), None);
+        blocks.insert(&block(block_in_same_slot));
         assert_eq!(found(BLOCK_LEN, 10), None);
     }
 

@@ -17,9 +17,9 @@ use crate::offset::QueueOffset;
 
 /// Maximum number of queue entries that one pull reads, unless it requests more messages than that.
 pub(super) const MAX_SCANNED: usize = 800;
-/// A pull that already has `TYPICAL_PULL_COUNT` messages stops once it has read from more than this many spans of the
-/// log. The queues' records are interleaved, so this limit keeps the consumers of different queues close together in
-/// the log, where they can share cached blocks.
+/// A pull that already has `TYPICAL_PULL_COUNT` messages stops once it has read from more than this many spans
+/// (contiguous pieces) of the log. The queues' records are interleaved, so this limit keeps the consumers of different
+/// queues close together in the log, where they can share cached blocks.
 const MAX_SPANS: usize = 16;
 /// The number of messages that RocketMQ's clients request by default.
 const TYPICAL_PULL_COUNT: usize = 32;
@@ -123,7 +123,7 @@ impl Reader {
         blocking: Blocking,
         out: &mut Vec<Bytes>,
     ) -> Result<GetResult, ReadError> {
-        let before = out.len();
+        let len_before = out.len();
         let queue = self.queues.get(request.topic, request.queue_id);
         let mut scratch = ENTRIES.take();
         let result = self.get_from(
@@ -135,7 +135,7 @@ impl Reader {
             out,
         );
         ENTRIES.set(scratch);
-        result.inspect_err(|_| out.truncate(before))
+        result.inspect_err(|_| out.truncate(len_before))
     }
 
     fn get_from(
@@ -148,6 +148,7 @@ impl Reader {
         out: &mut Vec<Bytes>,
     ) -> Result<GetResult, ReadError> {
         let offset = request.offset.get();
+        // A queue has two tiers: the archive, and the local disk.
         let tiers = self.tiered_queue(request.topic, request.queue_id);
         let queue = queue.filter(|queue| queue.max_offset() > 0);
         let local = queue.map_or_else(
@@ -307,8 +308,8 @@ impl Scan<'_> {
         out: &mut Vec<Bytes>,
     ) -> Result<usize, ReadError> {
         for (index, entry) in entries(bytes).enumerate() {
-            let rest = bytes.get((index + 1) * ENTRY_LEN..).unwrap_or_default();
-            let mut outcome = self.process_entry(index, &entry, rest, filter, out)?;
+            let later_entries = bytes.get((index + 1) * ENTRY_LEN..).unwrap_or_default();
+            let mut outcome = self.process_entry(index, &entry, later_entries, filter, out)?;
             if let Outcome::NoRecord = outcome {
                 outcome = match self.process_suspect_entry(index, entry, filter, out) {
                     // Return the messages before this entry instead of failing the whole call.
@@ -323,14 +324,14 @@ impl Scan<'_> {
         Ok(bytes.len() / ENTRY_LEN)
     }
 
-    /// Adds the entry's record to `out`, unless the filter or a limit prevents it. `rest` holds the encoded entries
-    /// that follow.
+    /// Adds the entry's record to `out`, unless the filter or a limit prevents it. `later_entries` are still
+    /// encoded.
     #[inline(always)]
     fn process_entry(
         &mut self,
         index: usize,
         entry: &QueueEntry,
-        rest: &[u8],
+        later_entries: &[u8],
         filter: &mut dyn MessageFilter,
         out: &mut Vec<Bytes>,
     ) -> Result<Outcome, ReadError> {
@@ -348,12 +349,12 @@ impl Scan<'_> {
         if !self.passes_filter(entry, filter)? {
             // The rejected entry may have a damaged tags code: if the next entry is all zeros, the disk may have lost a
             // block that begins inside this one. Then check the entry against the log before skipping its message.
-            return Ok(match entries(rest).next() {
+            return Ok(match entries(later_entries).next() {
                 Some(next) if !next.is_written() => Outcome::NoRecord,
                 _ => Outcome::Done,
             });
         }
-        let record = match self.read_record(entry, rest) {
+        let record = match self.read_record(entry, later_entries) {
             // The pull has enough messages, so return them. `WouldBlock` would make the caller read them all again on
             // another thread.
             Err(ReadError::WouldBlock) if self.count >= TYPICAL_PULL_COUNT => {
@@ -411,8 +412,8 @@ impl Scan<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Whether the archive has this entry's message. An entry can outlive its record, because retention deletes a log
-    /// file before it raises the queues' minimum offsets.
+    /// Sets and returns `needs_archive`: whether the archive has this entry's message. An entry can outlive its record,
+    /// because retention deletes a log file before it raises the queues' minimum offsets.
     fn update_needs_archive(&mut self, index: usize) -> bool {
         self.needs_archive = self
             .tiers
@@ -421,22 +422,26 @@ impl Scan<'_> {
         self.needs_archive
     }
 
-    fn read_record(&mut self, entry: &QueueEntry, rest: &[u8]) -> Result<Option<Bytes>, ReadError> {
+    fn read_record(
+        &mut self,
+        entry: &QueueEntry,
+        later_entries: &[u8],
+    ) -> Result<Option<Bytes>, ReadError> {
         let extent = |entry: &QueueEntry| (entry.physical_offset, entry.size as usize);
         let mut room = self
             .remaining_bytes(entry)
             .saturating_sub(entry.size as usize);
-        let following = entries(rest)
+        let following = entries(later_entries)
             .map(|next| extent(&next))
             .take_while(|(_, len)| {
                 let fits = *len <= room;
                 room = room.saturating_sub(*len);
                 fits
             });
-        let (reader, before) = (self.reader, self.span.at);
+        let (reader, span_start_before) = (self.reader, self.span.at);
         let record =
             reader.record_of_entry(&mut self.span, extent(entry), following, self.blocking);
-        self.span_count += usize::from(self.span.at != before);
+        self.span_count += usize::from(self.span.at != span_start_before);
         record
     }
 
@@ -450,15 +455,15 @@ impl Scan<'_> {
     }
 
     fn remaining_bytes(&self, entry: &QueueEntry) -> usize {
-        let (bytes, _) = self.limits_for(entry);
-        bytes.min(self.max_bytes).saturating_sub(self.bytes)
+        let (byte_limit, _) = self.limits_for(entry);
+        byte_limit.min(self.max_bytes).saturating_sub(self.bytes)
     }
 
     fn would_exceed_limit(&self, entry: &QueueEntry) -> bool {
-        let (_, count) = self.limits_for(entry);
+        let (_, count_limit) = self.limits_for(entry);
         let is_scattered = self.count >= TYPICAL_PULL_COUNT && self.span_count > MAX_SPANS;
         self.count > 0
-            && (self.count >= self.max_count.min(count)
+            && (self.count >= self.max_count.min(count_limit)
                 || entry.size as usize > self.remaining_bytes(entry)
                 || is_scattered)
     }

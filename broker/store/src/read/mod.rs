@@ -66,8 +66,8 @@ struct Limits {
 
 impl Limits {
     fn of(config: &StoreConfig) -> Self {
-        let ratio = u64::from(config.access_message_in_memory_max_ratio);
-        let window = minimq_common::memory::available() / 100 * ratio;
+        let percent = u64::from(config.access_message_in_memory_max_ratio);
+        let window = minimq_common::memory::available() / 100 * percent;
         Self {
             memory_max_bytes: config.max_transfer_bytes_on_message_in_memory,
             memory_max_count: config.max_transfer_count_on_message_in_memory,
@@ -140,16 +140,16 @@ impl Reader {
     #[must_use]
     #[doc(hidden)]
     pub fn is_far_behind(&self, topic: &str, queue_id: i32, offset: QueueOffset) -> bool {
-        let (limits, mut entry) = (self.limits(), Vec::new());
+        let (limits, mut entry_bytes) = (self.limits(), Vec::new());
         let Some(queue) = self.queues.get(topic, queue_id) else {
             return false;
         };
         // Check the offset first, because most consumers are near the end and should not pay for reading the entry.
         (queue.min_offset()..queue.max_offset() - FAR_BEHIND_MESSAGES).contains(&offset.get())
             && queue
-                .read(offset.get(), 1, &mut entry, Blocking::Refused)
+                .read(offset.get(), 1, &mut entry_bytes, Blocking::Refused)
                 .is_ok()
-            && entries(&entry).any(|entry| {
+            && entries(&entry_bytes).any(|entry| {
                 self.log
                     .max_offset()
                     .get()

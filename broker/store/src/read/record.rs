@@ -28,14 +28,17 @@ const MIN_DIRECT_READ_LEN: usize = 16 * 1024;
 pub(super) type RecordExtent = (i64, usize);
 
 /// The total length of a record and of the records that directly follow it, as far as they fit into a buffer.
-fn run_len((at, mut run): RecordExtent, following: impl Iterator<Item = RecordExtent>) -> usize {
+fn run_len(
+    (at, mut total_len): RecordExtent,
+    following: impl Iterator<Item = RecordExtent>,
+) -> usize {
     for (next, len) in following {
-        if next != at + run as i64 || run.saturating_add(len) > BUFFER_LEN {
+        if next != at + total_len as i64 || total_len.saturating_add(len) > BUFFER_LEN {
             break;
         }
-        run += len;
+        total_len += len;
     }
-    run
+    total_len
 }
 
 /// The record length stated in `head`. `None` unless `head` begins with a valid header that states the log offset `at`.
@@ -108,18 +111,19 @@ impl Reader {
             return Ok(block);
         }
         let mut following = following.peekable();
-        let start = at - at % BLOCK_LEN;
-        let in_block =
-            |(at, len): &RecordExtent| *at >= start && *len as i64 <= start + BLOCK_LEN - at;
+        let block_start = at - at % BLOCK_LEN;
+        let in_block = |(at, len): &RecordExtent| {
+            *at >= block_start && *len as i64 <= block_start + BLOCK_LEN - at
+        };
         let shares_block = in_block(&(at, len)) && following.peek().is_some_and(in_block);
-        let run = run_len((at, len), following);
-        let read = if run >= MIN_DIRECT_READ_LEN || !shares_block {
-            self.span_at(at, run, blocking)
+        let run_bytes = run_len((at, len), following);
+        let read = if run_bytes >= MIN_DIRECT_READ_LEN || !shares_block {
+            self.span_at(at, run_bytes, blocking)
         } else {
             // With a small file size, the record's file may begin in the middle of the block. Do not read before the
             // file's start.
             let next_file = self.log.next_file_start(PhysicalOffset(at)).get();
-            let start = start.max(next_file - self.log.file_size());
+            let start = block_start.max(next_file - self.log.file_size());
             let block = self.span_at(start, BUFFER_LEN, blocking);
             block.inspect(|block| self.blocks.insert(block))
         };
@@ -146,11 +150,11 @@ impl Reader {
         following: impl Iterator<Item = RecordExtent>,
         blocking: Blocking,
     ) -> Result<Option<Bytes>, ReadError> {
-        let hot = self.log.is_hot(PhysicalOffset(at));
+        let is_hot = self.log.is_hot(PhysicalOffset(at));
         let needs_checksum = match self.damage.state_at(PhysicalOffset(at)) {
             // Verify the checksum only where that is cheap compared with the other work: if the record comes from a
             // file, or if the store is replicated (only then is `readers_wait_for_repair` set).
-            None => !hot || self.damage.readers_wait_for_repair(),
+            None => !is_hot || self.damage.readers_wait_for_repair(),
             // The record awaits repair. Read and verify it anyway: a read error may have been transient, or the page
             // cache may still have intact bytes.
             Some(DamageState::Waiting) => true,
@@ -174,7 +178,7 @@ impl Reader {
         if !needs_checksum || is_intact(&bytes, at) {
             return Ok(Some(bytes));
         }
-        if !hot {
+        if !is_hot {
             return Ok(None);
         }
         // The mapped bytes are damaged, but the file may have been repaired: on some file systems the mapping is a

@@ -35,10 +35,11 @@ impl Reader {
                 );
                 span = batch.unwrap_or_default();
             }
+            let no_read_ahead = std::iter::empty();
             let record = self.record_of_entry(
                 &mut span,
                 (log_offset, len),
-                std::iter::empty(),
+                no_read_ahead,
                 Blocking::Allowed,
             );
             records.push(record.map_err(ReadError::into_store_error)?);
@@ -50,15 +51,15 @@ impl Reader {
 /// The length of a read from `start` that covers the first records of `extents`, as long as they are close together and
 /// fit into one buffer.
 fn batch_read_len(start: i64, extents: &[(PhysicalOffset, usize)]) -> usize {
-    let mut total = 0;
+    let mut read_len = 0;
     for &(log_offset, len) in extents {
         let distance = log_offset.get().saturating_sub(start);
-        let is_close = (total as i64..=total as i64 + MAX_GAP_BYTES).contains(&distance);
+        let is_close = (read_len as i64..=read_len as i64 + MAX_GAP_BYTES).contains(&distance);
         let end = (distance as usize).saturating_add(len);
         if !is_close || end > BUFFER_LEN {
             break;
         }
-        total = end;
+        read_len = end;
     }
-    total
+    read_len
 }

@@ -30,8 +30,8 @@
 //! * A *stale* record, left behind when a RocketMQ broker truncated the log without erasing it. It looks intact, but it
 //!   is older than the preceding record *and* its queue offset is already used.
 //!
-//! A damaged range in which no record could be identified is listed in the file `damaged`. Later scans skip it even if
-//! it has become readable, because its records' queue offsets may have been given to other messages since.
+//! A damaged range in which no record could be identified is listed in the file `damaged`. Later scans skip the range
+//! even if it has become readable, because its records' queue offsets may have been given to other messages since.
 
 pub(crate) mod last_run;
 pub(crate) mod scan;

@@ -69,6 +69,7 @@ pub(crate) struct Scan<'a> {
     pub(crate) config: &'a StoreConfig,
     pub(crate) files: Arc<Vec<Arc<LogFile>>>,
     pub(crate) checkpoint: CheckpointContent,
+    /// Whether the last shutdown was clean.
     pub(crate) clean: bool,
     pub(crate) tail: TailRule,
     pub(crate) delay_levels: &'a DelayLevels,
@@ -269,12 +270,12 @@ impl Scan<'_> {
     /// the checkpoint does not show to be on disk.
     fn first_file_to_scan(&self, needed_from: i64) -> i64 {
         // Files that were created in advance and are still empty do not count.
-        let used = |file: &Arc<LogFile>| self.store_timestamp_at(file.base).is_some();
-        let last = self.files.iter().rposition(used).unwrap_or(0);
-        let first = (last + 1).saturating_sub(TAIL_FILES_TO_SCAN);
+        let is_used = |file: &Arc<LogFile>| self.store_timestamp_at(file.base).is_some();
+        let last_used_index = self.files.iter().rposition(is_used).unwrap_or(0);
+        let first_index = (last_used_index + 1).saturating_sub(TAIL_FILES_TO_SCAN);
         let mut start = self
             .files
-            .get(first)
+            .get(first_index)
             .map_or(0, |file| file.base)
             .min(self.file_start(needed_from.min(self.max_end - 1)));
         if !self.clean {
@@ -318,7 +319,7 @@ impl Scan<'_> {
             && record.properties().as_bytes().is_empty()
     }
 
-    /// Missing files before the start of the scan.
+    /// The ranges of the log files that are missing before the start of the scan.
     fn gaps_below(&self, start: i64) -> Vec<DamagedRange> {
         let gap = |pair: &[Arc<LogFile>]| match pair {
             [file, next] if file.end() < next.base && next.base <= start => Some(
@@ -374,6 +375,7 @@ impl Scan<'_> {
             .map_or(0, |file| file.base)
     }
 
+    /// The offset up to which the log is known to have been on disk.
     fn durable_offset(&self, derived: &dyn Derived) -> i64 {
         let flushed = self.checkpoint.flushed_offset.unwrap_or(0);
         let last_used_file = self
@@ -414,6 +416,7 @@ struct Pass<'a, 'd> {
     consume_queue_ends: QueueOffsets,
     /// Next offsets according to the records read.
     queues: QueueOffsets,
+    /// Damaged ranges that no intact record has followed yet, so that they may be holes or the end of the log.
     suspects: Vec<Suspect>,
     damaged: Vec<DamagedRange>,
     records: u64,
@@ -448,7 +451,7 @@ impl Pass<'_, '_> {
                 return Ok(Some(DIVERGED_REASON.into()));
             }
             if let Some(range) = self.scan.known_hole_at(at, self.end_of_files) {
-                // Do not list the hole twice: `gaps_below` has the files that are missing before `start`.
+                // Do not list the hole twice: `gaps_below` has listed the files that are missing before `start`.
                 if range.from.get() >= start {
                     let (to, reason) = (range.to.get(), range.reason.clone());
                     self.suspects.push(Suspect::without_record(at, to, reason));
@@ -574,6 +577,7 @@ impl Pass<'_, '_> {
     }
 }
 
+/// Whether the record is older than the one before it, and also repeats an offset that its queue has already used.
 fn is_stale(record: &RecordRef<'_>, queues: &QueueOffsets, last_store_timestamp: i64) -> bool {
     let next_offset = queues.get(record.topic(), record.queue_id()).unwrap_or(0);
     record.store_timestamp() < last_store_timestamp

@@ -57,8 +57,9 @@ pub fn find_damage(store: &Store, range: Range<i64>) -> Result<(), StoreError> {
     let search_from = range.start - LONGEST_RECORD as i64;
     if search_from > file_start {
         let mut search = RecordSearch::new(&Arc::new(log.files_in(search_from, range.end)));
+        let accept_any = |_: &RecordRef<'_>| true;
         // Quick check: an unbroken run of records leads from before the range to its end, within one file.
-        if let Some(first) = search.next_record(search_from..range.start + 1, |_| true)?
+        if let Some(first) = search.next_record(search_from..range.start + 1, accept_any)?
             && range.end <= file_start + log.file_size()
             && search.find_chain_break(first.start..range.end)?.is_none()
         {
@@ -151,8 +152,8 @@ pub fn give_up(store: &Store, part: &DamagedPart) -> Result<(), StoreError> {
     damage.save()
 }
 
-/// A warning for the operator if somebody has deleted a file of the open log. The store can use that file only while it
-/// keeps it open.
+/// A warning for the operator if somebody has deleted a file of the open log. That file remains usable only while the
+/// store keeps it open.
 #[must_use]
 pub fn deleted_log_file(store: &Store) -> Option<String> {
     let log = store.log();

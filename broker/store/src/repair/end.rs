@@ -30,9 +30,10 @@ impl DoubtfulEnd {
         // Either a crash may have dropped unflushed pages (`!intact`), or the loss of the log's end is already
         // recorded.
         let is_known_incomplete = !epochs.intact || damage.lost_end().is_some();
+        let is_truncation_scheduled = epochs.cut.is_some();
         let may_have_lost_records = match &report.cut {
             // The truncation may have lost records, unless it was scheduled to match a master's log.
-            Some(_) => epochs.cut.is_none(),
+            Some(_) => !is_truncation_scheduled,
             // Nothing was truncated, but an unclean shutdown may have lost records without a trace. That matters only
             // on a master: a slave fetches missing records from its master anyway.
             None => role == StoreRole::Master && !report.clean,

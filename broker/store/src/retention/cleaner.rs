@@ -75,6 +75,7 @@ pub struct Cleaner {
     cleaned_to: Mutex<i64>,
     /// Held during a check of the disks, so that an older measurement cannot overwrite the result of a newer one.
     checking: Mutex<()>,
+    /// The warning about disk usage from the last check.
     warning: Mutex<Option<String>>,
     stop: AtomicBool,
     wakeup: Signal,
@@ -326,15 +327,18 @@ impl Cleaner {
         }
         let limit = settings.watermarks.early_deletion_threshold();
         let disks = self.log_space().into_iter().chain(self.queue_space());
-        let bytes = disks.map(|space| bytes_above(space, limit)).max();
-        bytes.unwrap_or(0).div_ceil(self.log.file_size() as u64) as usize
+        let excess_bytes = disks.map(|space| bytes_above(space, limit)).max();
+        excess_bytes
+            .unwrap_or(0)
+            .div_ceil(self.log.file_size() as u64) as usize
     }
 
     /// Deletes what has to be deleted now.
     pub fn round(&self) -> CleanReport {
         let verdict = self.check_disks();
         let mut report = CleanReport::default();
-        if verdict.space || self.is_deletion_hour() || self.take_manual_round() {
+        let is_space_short = verdict.space;
+        if is_space_short || self.is_deletion_hour() || self.take_manual_round() {
             report.log_files = self.delete_log_files(self.early_deletion_count());
         }
         if let Err(error) = self.clean_queues_and_index(&mut report) {
@@ -371,13 +375,13 @@ impl Cleaner {
             if second_file_start.get() > self.kept_from.load(Ordering::Acquire) {
                 // `keep_from` protects the oldest file. Record how far this round would otherwise have deleted. The
                 // last file is never deleted anyway, so it does not count as held back.
-                let is_last = second_file_start > self.log.max_offset();
-                self.is_held_back.store(!is_last, Ordering::Release);
+                let is_last_file = second_file_start > self.log.max_offset();
+                self.is_held_back.store(!is_last_file, Ordering::Release);
                 let mut deletable_below = self.log.min_offset();
-                for file in deleted..MAX_FILES_PER_ROUND {
+                for file_number in deleted..MAX_FILES_PER_ROUND {
                     let next = self.log.next_file_start(deletable_below);
                     if next <= self.log.max_offset()
-                        && (file < early_count || self.is_expired(deletable_below))
+                        && (file_number < early_count || self.is_expired(deletable_below))
                     {
                         deletable_below = next;
                     }
@@ -387,8 +391,8 @@ impl Cleaner {
                 break;
             }
             match self.log.delete_oldest_file() {
-                Ok(Some((path, min))) => {
-                    let (path, min) = (path.display(), min.get());
+                Ok(Some((path, new_log_min))) => {
+                    let (path, min) = (path.display(), new_log_min.get());
                     if is_expired {
                         tracing::info!(%path, min, reason = "older than fileReservedTime", "commit-log file deleted");
                     } else {
@@ -419,7 +423,7 @@ impl Cleaner {
     /// Whether the log file that starts at `file` is older than the retention time. False if its age is unknown.
     fn is_expired(&self, file: PhysicalOffset) -> bool {
         // A negative age means that the file was written under a wrong clock. A file is at least as old as the files
-        // after it, so use the first age from this file on that is not negative.
+        // after it, so skip the files with a negative age, and use the age of the next one.
         std::iter::successors(Some(file), |file| Some(self.log.next_file_start(*file)))
             .take_while(|file| *file < self.log.max_offset())
             .map_while(|file| self.age_ms(file))

@@ -63,6 +63,7 @@ impl Watermarks {
         }
     }
 
+    /// Above this, unexpired files may be deleted.
     pub(super) fn early_deletion_threshold(&self) -> u64 {
         self.force.min(self.refuse)
     }
@@ -124,15 +125,14 @@ mod tests {
             log: Some(percent),
             queues: Some(1),
         };
-        assert_eq!(marks.warning(at(75), true), None);
-        assert!(
-            marks
-                .warning(at(76), true)
-                .unwrap()
-                .contains("85 % the oldest")
-        );
-        assert_eq!(marks.warning(at(80), false), None);
-        assert!(marks.warning(at(81), false).unwrap().contains("90 % new"));
+        let may_delete_early = true;
+        assert_eq!(marks.warning(at(75), may_delete_early), None);
+        let warning = marks.warning(at(76), may_delete_early).unwrap();
+        assert!(warning.contains("85 % the oldest"));
+        let may_delete_early = false;
+        assert_eq!(marks.warning(at(80), may_delete_early), None);
+        let warning = marks.warning(at(81), may_delete_early).unwrap();
+        assert!(warning.contains("90 % new"));
     }
 
     #[test]
@@ -145,6 +145,7 @@ mod tests {
             });
             (v.space, v.immediately, v.refuse)
         };
+        // The default thresholds are 75 (`reclaim`), 85 (`force`) and 90 (`refuse`).
         assert_eq!(judge(75, 10), (false, false, None));
         assert_eq!(judge(76, 10), (true, false, None));
         assert_eq!(judge(85, 10), (true, false, None));

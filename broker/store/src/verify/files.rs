@@ -100,7 +100,7 @@ impl Layout {
         ] {
             check_sizes(files, size, key, &mut short_files)?;
         }
-        let size = sizes.commit_log_file.unwrap_or(0);
+        let log_file_size = sizes.commit_log_file.unwrap_or(0);
         let log = log_files
             .into_iter()
             .map(|(start, _, path)| {
@@ -113,7 +113,12 @@ impl Layout {
                     RealDisk.file_caches().log,
                     reopen,
                 ));
-                Ok(Arc::new(LogFile::new(start, size as i64, path, descriptor)))
+                Ok(Arc::new(LogFile::new(
+                    start,
+                    log_file_size as i64,
+                    path,
+                    descriptor,
+                )))
             })
             .collect::<Result<_, StoreError>>()?;
         Ok(Self {
@@ -152,7 +157,7 @@ fn check_sizes(
     Ok(())
 }
 
-/// The files of a folder whose names are their start offsets.
+/// Those files in `folder` that are named by their start offset.
 fn files_of(folder: &Path) -> Result<Files, StoreError> {
     let files = list(&RealDisk, folder)?.into_iter().filter_map(|file| {
         let start = base_of(&file.name).filter(|_| !file.is_folder)?;

@@ -14,6 +14,7 @@ use crate::index::{IndexEntries, NumberedEntry};
 use crate::offset::PhysicalOffset;
 
 const MAX_READ_BYTES: usize = 64 * 1024;
+const INDEX_HEADER_LEN: usize = 40;
 
 #[derive(Debug)]
 pub(super) struct IndexCheck {
@@ -32,11 +33,15 @@ pub(super) struct IndexCheck {
 }
 
 impl IndexCheck {
-    pub(super) fn new(layout: &Layout, log_min: i64, clean: bool) -> Result<Self, StoreError> {
+    pub(super) fn new(
+        layout: &Layout,
+        log_min: i64,
+        was_shutdown_clean: bool,
+    ) -> Result<Self, StoreError> {
         let mut check = Self {
             files: layout.index.iter().cloned().collect(),
             sizes: layout.sizes.index,
-            check_slots: clean,
+            check_slots: was_shutdown_clean,
             log_min,
             current: None,
             next: None,
@@ -79,9 +84,8 @@ impl IndexCheck {
                 (self.current, self.next) = (None, None);
                 return Ok(());
             };
-            // The header of an index file has 40 bytes.
-            let head = read_at(&path, 0, 40)?;
-            self.current = Some(IndexEntries::new(path, &head, sizes));
+            let header = read_at(&path, 0, INDEX_HEADER_LEN)?;
+            self.current = Some(IndexEntries::new(path, &header, sizes));
         }
     }
 

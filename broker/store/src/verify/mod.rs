@@ -82,7 +82,9 @@ pub struct StoreReader {
     layout: Layout,
     delay_levels: DelayLevels,
     checkpoint: CheckpointContent,
+    /// The range at the start of the log whose files are missing, although retention has not deleted them.
     lost_start: Option<Range<i64>>,
+    /// False if the store's last broker has crashed.
     clean: bool,
     max_findings: usize,
 }
@@ -256,10 +258,10 @@ impl StoreReader {
             self.checkpoint.flushed_offset,
             self.checkpoint.dispatched_offset,
         );
-        let list = std::fs::read(self.root.join("queues"));
-        // If the checkpoint has both offsets, mini-MQ ran last, and has listed its deletions in the file `queues`.
+        let queue_list = std::fs::read(self.root.join("queues"));
+        // If the checkpoint has both offsets, mini-MQ ran last, and has listed its deletions in the queue list.
         // Otherwise RocketMQ ran last, which leaves an empty consume queue folder for a deleted topic.
-        match (flushed.and(dispatched), list) {
+        match (flushed.and(dispatched), queue_list) {
             (Some(_), Ok(list)) => {
                 let mut on_disk = QueueIdsByTopic::new();
                 for (topic, queue_id) in self.layout.queues.keys() {
@@ -297,7 +299,12 @@ impl StoreReader {
         progress: &mut dyn FnMut(RecoveryProgress),
     ) -> Result<RecoveryReport, StoreError> {
         let mut config = StoreConfig::new(&self.root);
-        config.mapped_file_size_commit_log = self.layout.sizes.commit_log_file.unwrap_or(1 << 30);
+        let default_file_size = 1 << 30;
+        config.mapped_file_size_commit_log = self
+            .layout
+            .sizes
+            .commit_log_file
+            .unwrap_or(default_file_size);
         let scan = Scan {
             config: &config,
             files: Arc::clone(&self.layout.log),

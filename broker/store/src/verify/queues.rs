@@ -39,8 +39,9 @@ struct Queue {
     ext_files: Files,
     file_len: i64,
     ext_file_len: u64,
-    /// The queue offset at which the oldest file starts, and the one after the last written entry.
+    /// The queue offset at which the oldest file starts.
     first: i64,
+    /// The queue offset after the last written entry.
     end: i64,
     /// Queue offset of the next entry to compare.
     next: i64,
@@ -62,7 +63,7 @@ impl QueueCheck {
         let mut queues: BTreeMap<String, BTreeMap<i32, Queue>> = BTreeMap::new();
         let mut counts = QueueCounts::default();
         for ((topic, queue_id), files) in &layout.queues {
-            let (Some((first, ..)), Some(file_len)) = (files.first(), layout.sizes.queue_file)
+            let (Some((first_byte, ..)), Some(file_len)) = (files.first(), layout.sizes.queue_file)
             else {
                 continue;
             };
@@ -74,9 +75,9 @@ impl QueueCheck {
                     .unwrap_or_default(),
                 file_len: file_len as i64,
                 ext_file_len: layout.sizes.ext_file.unwrap_or(0),
-                first: first / ENTRY_LEN as i64,
+                first: first_byte / ENTRY_LEN as i64,
                 end: 0,
-                next: first / ENTRY_LEN as i64,
+                next: first_byte / ENTRY_LEN as i64,
                 cached_block: (0, Vec::new()),
                 suspect_entries: Vec::new(),
                 suspect_count: 0,
@@ -118,13 +119,14 @@ impl QueueCheck {
     ) -> Result<Vec<RecordPlace>, StoreError> {
         let mut locations = Vec::new();
         for queue in self.all() {
-            let mut at = queue.first_at_or_after(range.start.get())?;
-            'queue: while at < queue.end {
-                let block = queue.read(at, (at + ENTRIES_PER_READ).min(queue.end))?;
+            let mut queue_offset = queue.first_at_or_after(range.start.get())?;
+            'queue: while queue_offset < queue.end {
+                let block_end = (queue_offset + ENTRIES_PER_READ).min(queue.end);
+                let block = queue.read(queue_offset, block_end)?;
                 if block.is_empty() {
                     break;
                 }
-                at += block.len() as i64;
+                queue_offset += block.len() as i64;
                 for entry in block.iter().filter(|e| is_message(e)) {
                     let log_offset = PhysicalOffset(entry.physical_offset);
                     if log_offset >= range.end {
@@ -151,7 +153,7 @@ impl QueueCheck {
         findings: &mut Findings,
     ) -> Result<(), StoreError> {
         let queue_offset = record.queue_offset.get();
-        let at = record.physical_offset.get();
+        let log_offset = record.physical_offset.get();
         let name = || (record.topic.to_owned(), record.queue_id);
         let queue = self
             .queues
@@ -177,7 +179,7 @@ impl QueueCheck {
             // No record has matched this entry. It is dangling if it points into the part of the log already scanned.
             // If it points further ahead, it may belong to a recreated topic.
             if let Some(entry) = entry.filter(is_message)
-                && (self.log_min..at).contains(&entry.physical_offset)
+                && (self.log_min..log_offset).contains(&entry.physical_offset)
             {
                 findings.add(Finding::EntryDangling {
                     queue: name(),
@@ -188,7 +190,7 @@ impl QueueCheck {
         }
         queue.next = queue_offset + 1;
         let expected = QueueEntry {
-            physical_offset: at,
+            physical_offset: log_offset,
             size: record.size,
             tags_code: record.tags_code,
         };
@@ -198,12 +200,12 @@ impl QueueCheck {
             // The record was not dispatched to its queue yet.
             None if queue_offset >= queue.end => self.counts.behind += 1,
             Some(entry) if is_message(&entry) => {
-                if entry.physical_offset > at {
+                if entry.physical_offset > log_offset {
                     queue.suspect_count += 1;
                     if queue.suspect_entries.len() < MAX_SUSPECT_ENTRIES {
                         queue.suspect_entries.push((queue_offset, entry, expected));
                     }
-                } else if (entry.physical_offset, entry.size) == (at, record.size)
+                } else if (entry.physical_offset, entry.size) == (log_offset, record.size)
                     && (record.damaged || queue.has_tags_code_of(record, entry.tags_code)?)
                 {
                     self.counts.matched += 1;
@@ -230,14 +232,14 @@ impl QueueCheck {
         &mut self,
         record: &DispatchRecord<'_>,
     ) -> Result<(), StoreError> {
-        let (queue_offset, at) = (record.queue_offset.get(), record.physical_offset.get());
+        let (queue_offset, log_offset) = (record.queue_offset.get(), record.physical_offset.get());
         self.counts.superseded += u64::from(record.is_consumable());
         let queues = self.queues.get_mut(record.topic);
         let Some(queue) = queues.and_then(|queues| queues.get_mut(&record.queue_id)) else {
             return Ok(());
         };
         let entry = queue.entry(queue_offset)?.filter(is_message);
-        if entry.is_some_and(|entry| entry.physical_offset == at) {
+        if entry.is_some_and(|entry| entry.physical_offset == log_offset) {
             queue.next = queue.next.max(queue_offset + 1);
             let name = (record.topic.to_owned(), record.queue_id);
             *self.deleted_entries.entry(name).or_default() += 1;
@@ -257,8 +259,8 @@ impl QueueCheck {
                     });
                 }
                 // The topic was not recreated after these suspect entries, so they are wrong.
-                let unlisted = queue.suspect_count - queue.suspect_entries.len() as u64;
-                findings.total += unlisted;
+                let unstored_suspects = queue.suspect_count - queue.suspect_entries.len() as u64;
+                findings.total += unstored_suspects;
                 for (queue_offset, entry, expected) in queue.suspect_entries.drain(..) {
                     findings.add(Finding::EntryWrong {
                         queue: (topic.clone(), *queue_id),
@@ -317,21 +319,22 @@ impl Queue {
 
     /// Reads the entries `[from, to)`, at most up to the end of the file that contains `from`.
     fn read(&self, from: i64, to: i64) -> Result<Vec<QueueEntry>, StoreError> {
-        let address = from * ENTRY_LEN as i64;
+        let byte_offset = from * ENTRY_LEN as i64;
         let index = self
             .files
-            .partition_point(|(start, ..)| start + self.file_len <= address);
-        let Some((start, _, path)) = self.files.get(index).filter(|(s, ..)| *s <= address) else {
+            .partition_point(|(start, ..)| start + self.file_len <= byte_offset);
+        let Some((start, _, path)) = self.files.get(index).filter(|(s, ..)| *s <= byte_offset)
+        else {
             return Ok(Vec::new());
         };
         let end = (to * ENTRY_LEN as i64).min(start + self.file_len);
-        let len = usize::try_from(end - address).unwrap_or(0);
-        let bytes = read_at(path, (address - start) as u64, len)?;
+        let len = usize::try_from(end - byte_offset).unwrap_or(0);
+        let bytes = read_at(path, (byte_offset - start) as u64, len)?;
         Ok(entries(&bytes).collect())
     }
 
     fn log_end(&self) -> Option<i64> {
-        let (_, entry) = self.last(self.end, is_message).ok()??;
+        let (_, entry) = self.last_matching(self.end, is_message).ok()??;
         entry.physical_end()
     }
 
@@ -355,11 +358,12 @@ impl Queue {
 
     /// The queue offset after the last written entry. The rest of a file contains zeros.
     fn find_end(&self) -> Result<i64, StoreError> {
-        let last = self.last(i64::MAX, QueueEntry::is_written)?;
+        let last = self.last_matching(i64::MAX, QueueEntry::is_written)?;
         Ok(last.map_or(self.first, |(queue_offset, _)| queue_offset + 1))
     }
 
-    fn last(
+    /// The last entry below the queue offset `below` that satisfies `predicate`, with its queue offset.
+    fn last_matching(
         &self,
         below: i64,
         predicate: impl Fn(&QueueEntry) -> bool,
@@ -379,14 +383,16 @@ impl Queue {
         Ok(None)
     }
 
-    /// The queue offset of the first entry that can refer to a record at or after the log offset `physical`.
-    fn first_at_or_after(&self, physical: i64) -> Result<i64, StoreError> {
+    /// The queue offset of the first entry that can refer to a record at or after `log_offset`.
+    fn first_at_or_after(&self, log_offset: i64) -> Result<i64, StoreError> {
         let (mut low, mut high) = (self.first, self.end);
         while low < high {
             let middle = low + (high - low) / 2;
             let block = self.read(middle, (middle + ENTRIES_PER_READ).min(high))?;
             match block.iter().position(is_message) {
-                Some(at) if block[at].physical_offset < physical => low = middle + at as i64 + 1,
+                Some(index) if block[index].physical_offset < log_offset => {
+                    low = middle + index as i64 + 1
+                }
                 _ => high = middle,
             }
         }
@@ -416,7 +422,10 @@ impl Queue {
                 .and_then(|rest| rest.first_chunk())
                 .map(|word| i64::from_be_bytes(*word))
         };
-        Ok(i64_at(2).is_some_and(|code| record.accepts_tags_code(code))
-            && i64_at(10) == Some(record.store_timestamp))
+        let (unit_tags_code, unit_store_time) = (i64_at(2), i64_at(10));
+        Ok(
+            unit_tags_code.is_some_and(|code| record.accepts_tags_code(code))
+                && unit_store_time == Some(record.store_timestamp),
+        )
     }
 }

@@ -240,8 +240,8 @@ impl Findings {
         }
     }
 
-    /// The findings that the next recovery does not fix: at most `max_listed` of them, and their total number. They
-    /// indicate real damage, not the normal effects of a crash or of copying a running store.
+    /// The findings that the next recovery does not fix: at most `max_listed` of them, and their total number. Such
+    /// findings indicate real damage, not the normal effects of a crash or of copying a running store.
     #[must_use]
     pub fn damage(&self) -> (&[Finding], u64) {
         (&self.unrecoverable, self.total - self.recoverable)

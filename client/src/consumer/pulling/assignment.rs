@@ -325,14 +325,14 @@ impl Assignment {
             .drain()
             .saturating_add(OFFSET_TIMEOUT);
         loop {
-            let mut owned = self.slot(queue)?.owned.subscribe();
-            let current = owned.borrow_and_update().clone();
+            let mut queue_watch = self.slot(queue)?.owned.subscribe();
+            let current = queue_watch.borrow_and_update().clone();
             if current.is_some_and(|current| current.request_seek(offset)) {
                 // The queue's task completes the seek by publishing a new `AssignedQueue`.
-                _ = owned.changed().await;
+                _ = queue_watch.changed().await;
                 return Ok(());
             }
-            if timeout(max_wait, owned.changed()).await.is_err() {
+            if timeout(max_wait, queue_watch.changed()).await.is_err() {
                 return Err(Error::Timeout {
                     what: format!("the consumer did not get {queue}"),
                     after: max_wait,
@@ -341,8 +341,8 @@ impl Assignment {
         }
     }
 
-    /// Commits all offsets and waits until they are stored. Also fails if a commit was lost in a handover since the
-    /// last call.
+    /// Commits all offsets and waits until they are stored. Also fails if, since the last call, a queue was given up
+    /// before all its progress was committed.
     pub(in crate::consumer) async fn commit(&self) -> Result<()> {
         let queues = self.owned();
         let commits = queues
@@ -367,7 +367,8 @@ impl Assignment {
     pub(in crate::consumer) async fn lag(&self) -> Option<u64> {
         let core = &self.membership().core;
         let queues = self.active();
-        if queues.len() < self.table.lock().assigned.values().map(BTreeSet::len).sum() {
+        let assigned_count: usize = self.table.lock().assigned.values().map(BTreeSet::len).sum();
+        if queues.len() < assigned_count {
             return None;
         }
         // Ask the brokers: a stuck consumer does not pull, so the end offset from its last pull would hide its lag.
@@ -410,6 +411,7 @@ impl Assignment {
             self.runner.changed.notified().await;
             // Wait for the queues still being acquired, so that one rebalance causes one announcement.
             _ = timeout(SLOW_BROKER_TIMEOUT, self.runner.stages.acquiring.wait()).await;
+            // Begin with an empty list for each known topic, so that the loss of a topic's last queue is announced.
             let mut current =
                 BTreeMap::from_iter(announced.keys().map(|topic| (topic.clone(), Vec::new())));
             for active in self.active() {

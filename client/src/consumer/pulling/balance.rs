@@ -53,6 +53,7 @@ async fn rebalance(assignment: &Arc<Assignment>) -> Result<()> {
             .for_each(|topic| topic.indicator.report_healthy());
         return Ok(());
     }
+    // Give up the queues of topics that are no longer subscribed.
     for topic in assignment.topics() {
         if membership.subscription(&topic).is_none() {
             assignment.set_topic(&topic, BTreeSet::new());

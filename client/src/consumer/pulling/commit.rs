@@ -39,8 +39,8 @@ pub(super) async fn commit(
         check_ownership(queue).await?;
     }
     store.write(&queue.queue, offset, kind).await?;
-    last.is_confirmed =
-        kind == CommitKind::Confirmed || last.is_confirmed && last.offset == Some(offset);
+    let was_already_confirmed = last.is_confirmed && last.offset == Some(offset);
+    last.is_confirmed = kind == CommitKind::Confirmed || was_already_confirmed;
     last.offset = Some(offset);
     last.at = Instant::now();
     Ok(SideEffects::Possible)

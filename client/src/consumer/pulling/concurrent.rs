@@ -22,6 +22,7 @@ use crate::hooks::HandlerEnd;
 /// If a failed message could not be sent back, its handler is called again after this time.
 const LOCAL_RETRY_DELAY: Duration = Duration::from_secs(5);
 
+/// One `take` from the queue's buffer gets the messages for at most this many handler calls.
 const MAX_CALLS_PER_TAKE: usize = 32;
 /// If a handler call that is polled inline blocks the thread for longer than this, each call in the next `SPAWN_PERIOD`
 /// gets its own task, so that all threads are used.
@@ -153,7 +154,7 @@ async fn settle(
 ) {
     let membership = &queue.membership;
     let offset = delivery.queue_offset();
-    // Only `Outcome::Done` has no level.
+    // Only `Outcome::Done` has no delay level.
     let Some(level) = outcome.send_back_level() else {
         membership
             .stats
@@ -168,7 +169,7 @@ async fn settle(
         );
         return queue.finish([offset]);
     }
-    let sent = match outcome.delay() {
+    let sent_back = match outcome.delay() {
         Some(delay) => SendBack::of(membership).retry_after(&delivery, delay).await,
         None => {
             SendBack::of(membership)
@@ -176,7 +177,7 @@ async fn settle(
                 .await
         }
     };
-    let Err(error) = sent else {
+    let Err(error) = sent_back else {
         return queue.finish([offset]);
     };
     let pause = outcome.delay().unwrap_or_default().max(LOCAL_RETRY_DELAY);

@@ -33,8 +33,8 @@ struct Checkpoints {
     /// The offset after the last pulled message, and that message's store time by the broker's clock.
     pulled: Checkpoint,
     /// The offset after the messages that this consumer skipped, because they predate its start or a filter dropped
-    /// them. Their store times are unknown, so the time is from the client's clock. If that clock is slow, they look
-    /// like new messages, and may be read again.
+    /// them. Their store times are unknown, so the time is from the client's clock. If that clock is slow, the
+    /// skipped messages look like new ones, and may be read again.
     skipped: Checkpoint,
 }
 
@@ -133,7 +133,7 @@ impl Continuity {
 
     /// For each checkpoint, searches for the first message stored after its time. If that message lies before the
     /// checkpoint's offset, offsets were reused, and the message's offset is returned. `pulled` is checked first. If it
-    /// is intact, the result is never below its offset.
+    /// shows no divergence, the result is never below `pulled.offset`.
     async fn find_divergence(
         &self,
         core: &Core,

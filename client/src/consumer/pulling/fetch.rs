@@ -9,6 +9,7 @@ use bytes::Bytes;
 use minimq_protocol::code::response;
 use minimq_protocol::compression::CompressionError;
 use minimq_protocol::header::PullMessageResponse;
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::message::{MessageError, MessageView, split_records};
 use minimq_protocol::sys_flag;
 use tokio::sync::Notify;
@@ -85,7 +86,7 @@ impl Fetcher {
             slot,
             queue,
             is_polled,
-            suggested_broker: 0,
+            suggested_broker: MASTER_ID,
             reservation: None,
         }
     }
@@ -126,7 +127,8 @@ impl Fetcher {
     /// queue whose messages are not consumed cannot take the whole budget.
     fn may_grow_from(&self, held_bytes: usize) -> bool {
         let is_only_queue = self.shared.queue_count.load(Ordering::Relaxed) <= 1;
-        self.queue.membership.budget.available() > if is_only_queue { 0 } else { held_bytes }
+        let must_stay_free = if is_only_queue { 0 } else { held_bytes };
+        self.queue.membership.budget.available() > must_stay_free
     }
 
     /// An empty queue ignores the budget, and a queue with a reservation does not wait at all.
@@ -275,14 +277,12 @@ impl Fetcher {
             Ok(())
         });
         let count = messages.len();
-        self.queue.put(
-            messages,
-            if result.is_ok() {
-                header.next_begin_offset
-            } else {
-                resume_offset
-            },
-        );
+        let next_offset = if result.is_ok() {
+            header.next_begin_offset
+        } else {
+            resume_offset
+        };
+        self.queue.put(messages, next_offset);
         if count > 0 && self.is_polled {
             self.shared.arrived.notify_waiters();
         }
@@ -305,13 +305,14 @@ impl Fetcher {
             return Err(self.unreadable_error(error));
         }
         let offset = record.queue_offset();
+        let (min_offset, max_offset) = (0, 0);
         let message = Delivery::with_body(
             &core.settings,
             record,
             Bytes::new(),
             Some(&self.queue.queue),
-            0,
-            0,
+            min_offset,
+            max_offset,
         );
         message.explain(&error);
         SendBack::of(&self.queue.membership)
@@ -371,23 +372,32 @@ mod tests {
     /// Adds up all the waits that can delay a queue with a client's default settings.
     #[tokio::test]
     async fn no_queue_is_left_unpulled_for_more_than_35_seconds() {
-        let most = Duration::from_secs(35);
+        let limit = Duration::from_secs(35);
         let client = Client::connect("127.0.0.1:1;127.0.0.1:2").await.unwrap();
-        let (shared, own) = (&client.core.settings, Settings::default());
+        let (client_settings, consumer_settings) = (&client.core.settings, Settings::default());
         let connect = minimq_remoting::ClientConfig::default();
         // The broker has disappeared without closing its connection. The connection ends, both name servers are asked
         // without success, and then a pull to another address starts, after the longest pause of a failed connection.
-        let lookup = 2 * shared.request_timeout.min(connect.connect_timeout);
-        let noticed = connect.silence.max(own.pull_hold + LONG_POLL_MARGIN);
-        let silent = noticed + lookup + ERROR_BACKOFF + connect.backoff_max;
-        assert!(silent <= most, "{silent:?}");
+        let lookup = 2 * client_settings.request_timeout.min(connect.connect_timeout);
+        let until_connection_ends = connect
+            .silence
+            .max(consumer_settings.pull_hold + LONG_POLL_MARGIN);
+        let after_silent_broker =
+            until_connection_ends + lookup + ERROR_BACKOFF + connect.backoff_max;
+        assert!(after_silent_broker <= limit, "{after_silent_broker:?}");
         // A change of a route or of the group's members that caused neither an error nor a notification.
-        let unnoticed =
-            shared.route_refresh_interval.max(own.rebalance_every) + shared.request_timeout;
-        assert!(unnoticed <= most, "{unnoticed:?}");
+        let after_unannounced_change = client_settings
+            .route_refresh_interval
+            .max(consumer_settings.rebalance_every)
+            + client_settings.request_timeout;
+        assert!(
+            after_unannounced_change <= limit,
+            "{after_unannounced_change:?}"
+        );
         // The broker has lost its list of clients.
-        let beat = shared.heartbeat_interval + shared.request_timeout;
-        assert!(beat <= most, "{beat:?}");
+        let until_next_heartbeat =
+            client_settings.heartbeat_interval + client_settings.request_timeout;
+        assert!(until_next_heartbeat <= limit, "{until_next_heartbeat:?}");
         let waits = [ERROR_BACKOFF, EARLY_PULL_BACKOFF * MAX_EARLY_PULLS];
         assert!(waits.iter().all(|wait| *wait <= Duration::from_secs(3)));
     }

@@ -71,7 +71,7 @@ mod tests {
         servers.record_failure("b:1", later);
         assert!(
             servers.pick(&addresses, later).is_some(),
-            "better a bad one than none"
+            "if all servers have failed, one is still picked"
         );
         assert!(!servers.has_healthy(&addresses, later));
         assert!(servers.has_healthy(&addresses, later + AVOID_DURATION));

@@ -28,20 +28,25 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Never returns.
 pub(in crate::consumer) async fn follow_group_pause(assignment: Arc<Assignment>) {
     let membership = assignment.membership();
-    // The addresses of brokers that do not support the request, such as those of RocketMQ 4.
-    let mut unable = BTreeSet::new();
+    // RocketMQ 4 brokers, for example, do not support the request.
+    let mut unsupported_addrs = BTreeSet::new();
     let mut next_check = Instant::now() + CHECK_INTERVAL;
     loop {
         sleep_until(next_check).await;
         next_check = Instant::now() + CHECK_INTERVAL;
-        let mut brokers = slots_with_messages(&assignment);
-        brokers.retain(|addr, _| !unable.contains(addr));
-        let answers = join_all(brokers.keys().map(|addr| is_paused_at(membership, addr))).await;
-        for ((addr, slots), answer) in brokers.into_iter().zip(answers) {
+        let mut slots_by_addr = slots_to_check(&assignment);
+        slots_by_addr.retain(|addr, _| !unsupported_addrs.contains(addr));
+        let answers = join_all(
+            slots_by_addr
+                .keys()
+                .map(|addr| is_paused_at(membership, addr)),
+        )
+        .await;
+        for ((addr, slots), answer) in slots_by_addr.into_iter().zip(answers) {
             let is_paused = match answer {
                 Ok(is_paused) => is_paused,
                 Err(error) if error.code() == Some(response::REQUEST_CODE_NOT_SUPPORTED) => {
-                    unable.insert(addr.clone());
+                    unsupported_addrs.insert(addr.clone());
                     false
                 }
                 // A group that was deleted during its pause is no longer paused.
@@ -49,14 +54,14 @@ pub(in crate::consumer) async fn follow_group_pause(assignment: Arc<Assignment>)
                 Err(_) => continue,
             };
             for slot in slots {
-                apply(&assignment, &slot, &addr, is_paused);
+                set_paused(&assignment, &slot, &addr, is_paused);
             }
         }
     }
 }
 
 /// The queues that hold messages or are known to be paused, grouped by their broker's address.
-fn slots_with_messages(assignment: &Assignment) -> BTreeMap<String, Vec<Arc<QueueSlot>>> {
+fn slots_to_check(assignment: &Assignment) -> BTreeMap<String, Vec<Arc<QueueSlot>>> {
     let routes = &assignment.membership().core.routes;
     let mut by_address = BTreeMap::<_, Vec<_>>::new();
     for slot in assignment.slots() {
@@ -80,7 +85,7 @@ async fn is_paused_at(membership: &Membership, addr: &str) -> Result<bool> {
     Ok(!settings.base.consume_enable)
 }
 
-fn apply(assignment: &Assignment, slot: &QueueSlot, addr: &str, is_paused: bool) {
+fn set_paused(assignment: &Assignment, slot: &QueueSlot, addr: &str, is_paused: bool) {
     let Some(queue) = slot.owned() else { return };
     if is_paused {
         queue.set_group_paused(true);

@@ -19,6 +19,7 @@ const EXPIRES_AFTER: Duration = Duration::from_secs(55);
 #[derive(Clone)]
 pub(super) enum LockState {
     Requested,
+    /// The lock request has failed.
     Unavailable(Error),
     Refused(LockHolder),
     Held {
@@ -50,7 +51,7 @@ impl LockState {
             Self::Held { since, connection } => {
                 since.elapsed() < VALID_FOR && !connection.is_closed()
             }
-            // Only a concurrent consumer acquires a queue without its lock, for example if the broker grants no locks.
+            // Only an unordered consumer acquires a queue without its lock, for example if the broker grants no locks.
             // It counts as the owner until another member is known to hold the lock.
             other => !other.is_lost(),
         }
@@ -91,10 +92,10 @@ impl Lease {
     /// until the lock is renewed or lost.
     pub(super) async fn confirm_owner(&self) -> bool {
         let mut state = self.0.clone();
-        let certain = state
+        let decided = state
             .wait_for(|state| state.is_owner() || state.is_lost())
             .await;
-        certain.is_ok_and(|state| !state.is_lost())
+        decided.is_ok_and(|state| !state.is_lost())
     }
 
     pub(super) async fn wait_until_lost(&self) {

@@ -77,7 +77,7 @@ impl QueueLocks {
         let now = Instant::now();
         let mut table = broker_locks.table.lock();
         table.to_unlock.remove(queue);
-        let before = table.claimed.insert(
+        let earlier_claim = table.claimed.insert(
             queue.clone(),
             ClaimEntry {
                 state,
@@ -85,7 +85,7 @@ impl QueueLocks {
                 due: now,
             },
         );
-        debug_assert!(before.is_none(), "a queue has one claim at a time");
+        debug_assert!(earlier_claim.is_none(), "a queue has one claim at a time");
         broker_locks.wake(&mut table);
         drop(table);
         LockClaim {
@@ -119,14 +119,12 @@ impl LockClaim {
             // has left the group.
             let has_more_to_release =
                 self.broker_locks.membership.stopping.is_cancelled() && !table.claimed.is_empty();
-            table.unlock_due = Some(
-                Instant::now()
-                    + if has_more_to_release {
-                        RETRY_INTERVAL
-                    } else {
-                        Duration::ZERO
-                    },
-            );
+            let delay = if has_more_to_release {
+                RETRY_INTERVAL
+            } else {
+                Duration::ZERO
+            };
+            table.unlock_due = Some(Instant::now() + delay);
         }
         self.broker_locks.changed.notify_one();
         self.lease.wait_until_released().await;
@@ -252,8 +250,8 @@ impl BrokerLocks {
         let mut table = self.table.lock();
         if let Ok(answer) = &answer {
             // After a reconnect, the locks granted on the old connection are uncertain, so renew them all.
-            let before = table.connection.replace(answer.connection.clone());
-            if before.is_some_and(|before| before.id() != answer.connection.id()) {
+            let old_connection = table.connection.replace(answer.connection.clone());
+            if old_connection.is_some_and(|old| old.id() != answer.connection.id()) {
                 table.make_all_due();
             }
         }
@@ -357,7 +355,7 @@ impl BrokerLocks {
                     .get_or_insert(Instant::now() + RETRY_INTERVAL);
             }
             // The unlock has succeeded, or will not be repeated. Keep only the queues that were added during the
-            // request.
+            // request. `queues` comes from a `BTreeSet`, so it is sorted.
             _ => table
                 .to_unlock
                 .retain(|queue| queues.binary_search(queue).is_err()),

@@ -82,6 +82,7 @@ impl OffsetFile {
             write_file(&inherited, read_file(&legacy_shared)?)?;
         }
         let (path, lock) = claim(folder, instance)?;
+        // `read_file` returns no offsets if `inherited` does not exist.
         let source = if file_or_backup_exists(&path) {
             path.clone()
         } else if inherited.exists() || !starts_at_end {
@@ -147,7 +148,7 @@ impl OffsetFile {
             );
             state.is_dirty = true;
         }
-        let writing = self.write_lock.clone().lock_owned().await;
+        let write_guard = self.write_lock.clone().lock_owned().await;
         let offsets = {
             let mut state = self.state.lock();
             // If nothing is dirty, an earlier write has already stored this offset.
@@ -162,7 +163,7 @@ impl OffsetFile {
         };
         let file = self.clone();
         run_blocking(format!("writing {}", self.path.display()), move || {
-            let _writing = writing;
+            let _write_guard = write_guard;
             write_file(&file.path, offsets).inspect_err(|_| file.state.lock().is_dirty = true)
         })
         .await
@@ -181,6 +182,7 @@ async fn run_blocking<T: Send + 'static>(
         .map_err(|source| Error::io(operation, source))
 }
 
+/// Chooses this member's offset file. Returns its path and its locked lock file.
 fn claim(folder: &Path, instance: Option<&str>) -> io::Result<(PathBuf, File)> {
     if let Some(instance) = instance {
         let path = folder.join(format!("offsets@{}.json", escaped(instance)));
@@ -304,7 +306,8 @@ mod tests {
     }
 
     fn open(folder: &Path, instance: Option<&str>) -> Arc<OffsetFile> {
-        OffsetFile::open_blocking(folder, instance, true).unwrap()
+        let starts_at_end = true;
+        OffsetFile::open_blocking(folder, instance, starts_at_end).unwrap()
     }
 
     fn offset_and_close(file: Arc<OffsetFile>) -> Option<i64> {
@@ -339,6 +342,7 @@ mod tests {
         }
         file.close();
         assert_eq!(offset_and_close(open(dir.path(), None)), Some(8));
+        // The backup has the offset from before the last write.
         std::fs::write(dir.path().join("offsets.json"), "{").unwrap();
         assert_eq!(offset_and_close(open(dir.path(), None)), Some(7));
         std::fs::write(dir.path().join("offsets.json.bak"), "{").unwrap();
@@ -348,8 +352,8 @@ mod tests {
     #[tokio::test]
     async fn every_member_inherits_the_shared_file_as_it_was() {
         let dir = tempfile::tempdir().unwrap();
-        let released = r#"{"offsetTable":{{"brokerName":"b","queueId":3,"topic":"t"}:5}}"#;
-        std::fs::write(dir.path().join("offsets.json"), released).unwrap();
+        let legacy_content = r#"{"offsetTable":{{"brokerName":"b","queueId":3,"topic":"t"}:5}}"#;
+        std::fs::write(dir.path().join("offsets.json"), legacy_content).unwrap();
         let mut running = Vec::new();
         for instance in [Some("a"), None, None, Some("A"), Some("../a")] {
             let file = open(dir.path(), instance);
@@ -358,10 +362,13 @@ mod tests {
             file.write(&queue(), 9).await.unwrap();
             running.push(file);
         }
-        let twin = OffsetFile::open_blocking(dir.path(), Some("a"), true)
+        let name_in_use = OffsetFile::open_blocking(dir.path(), Some("a"), true)
             .err()
             .unwrap();
-        assert!(twin.to_string().contains("instance name a"), "{twin}");
+        assert!(
+            name_in_use.to_string().contains("instance name a"),
+            "{name_in_use}"
+        );
     }
 
     #[tokio::test]
@@ -369,8 +376,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let first = open(dir.path(), Some("pod-1"));
         first.write(&queue(), 4).await.unwrap();
-        let beside = open(dir.path(), Some("pod-2"));
-        assert!(beside.read(&queue()).is_none());
+        let while_first_runs = open(dir.path(), Some("pod-2"));
+        assert!(while_first_runs.read(&queue()).is_none());
         first.close();
         assert_eq!(offset_and_close(open(dir.path(), Some("pod-3"))), Some(4));
         let from_beginning = OffsetFile::open_blocking(dir.path(), Some("pod-4"), false);

@@ -20,6 +20,7 @@ const MASTER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum CommitKind {
+    /// Waits for the broker's answer.
     Confirmed,
     Oneway,
 }

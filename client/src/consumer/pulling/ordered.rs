@@ -59,11 +59,12 @@ pub(super) async fn consume_in_order(queue: Arc<AssignedQueue>, handler: Arc<Han
                 delivery.local_retries,
                 delivery.last_error().unwrap_or("it gave no reason")
             );
-            let queue = (*queue.queue).clone();
-            let indicator = stall_indicator
-                .get_or_insert_with(|| health.indicator(ConsumerPart::Queue(queue.clone())));
+            let stalled_queue = (*queue.queue).clone();
+            let indicator = stall_indicator.get_or_insert_with(|| {
+                health.indicator(ConsumerPart::Queue(stalled_queue.clone()))
+            });
             indicator.report_failure(&Error::Stalled {
-                queue,
+                queue: stalled_queue,
                 offset,
                 reason,
             });

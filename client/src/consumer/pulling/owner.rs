@@ -158,16 +158,16 @@ impl QueueRunner {
         let Membership { core, settings, .. } = &*self.membership;
         let started = Instant::now();
         loop {
-            let locked = || Error::QueueLocked {
+            let locked_error = || Error::QueueLocked {
                 queue: (*slot.queue).clone(),
             };
             let (error, max_wait) = match lease.next_state().await {
                 // If the lock was granted and is already lost again, `consume` notices that and ends at once.
                 LockState::Held { .. } | LockState::Lost => return,
                 LockState::Requested => continue,
-                LockState::Refused(LockHolder::Member) => (locked(), Duration::MAX),
+                LockState::Refused(LockHolder::Member) => (locked_error(), Duration::MAX),
                 LockState::Refused(LockHolder::Unknown) => (
-                    locked(),
+                    locked_error(),
                     settings
                         .drain()
                         .max(RETRY_BACKOFF)
@@ -218,7 +218,8 @@ impl QueueRunner {
         tokens: &mut StageTokens,
     ) {
         let mut first_commit = CommitKind::Oneway;
-        let mut start_before_any_seek = Some(queue.committable());
+        // `None` after a seek.
+        let mut initial_offset = Some(queue.committable());
         let end = loop {
             // Store the start offset. If this fails, the periodic commits try again.
             _ = commit(&self.store, &queue, first_commit).await;
@@ -249,7 +250,7 @@ impl QueueRunner {
             queue = reopened;
             // Wait for the broker to store the new offset before the application's `seek` returns.
             first_commit = CommitKind::Confirmed;
-            start_before_any_seek = None;
+            initial_offset = None;
         };
         tokens.draining = None;
         let committed = match end {
@@ -259,7 +260,7 @@ impl QueueRunner {
             EndReason::LockLost => Err(queue.not_owner_error()),
         };
         // If no consumed message or seek has moved the offset, a failed commit loses nothing, and is not reported.
-        let is_untouched = start_before_any_seek == Some(queue.committable());
+        let is_untouched = initial_offset == Some(queue.committable());
         finalize_commits(&queue, if is_untouched { Ok(()) } else { committed }).await;
         slot.owned.send_replace(None);
         self.changed.notify_one();
@@ -287,6 +288,7 @@ impl QueueRunner {
             }
         };
         let drained = async {
+            // Spawn the queue's tasks once the consumer has started, unless the drain begins first.
             if queue
                 .draining
                 .run_until_cancelled(self.started.cancelled())
@@ -310,6 +312,7 @@ impl QueueRunner {
         };
         // Closing lets `tasks.wait()` return; tasks can still be added.
         queue.tasks.close();
+        let is_polled = self.handler.is_none();
         let end = tokio::select! {
             biased;
             () = lock_lost => {
@@ -317,7 +320,7 @@ impl QueueRunner {
                 EndReason::LockLost
             }
             () = drained => EndReason::Drained,
-            () = report_stalls(queue, self.handler.is_none()) => unreachable!("it never returns"),
+            () = report_stalls(queue, is_polled) => unreachable!("it never returns"),
             () = commit_periodically(&self.store, queue) => unreachable!("it never returns"),
         };
         queue.draining.cancel();
@@ -327,11 +330,12 @@ impl QueueRunner {
     }
 
     fn spawn_tasks(&self, slot: &Arc<QueueSlot>, queue: &Arc<AssignedQueue>) {
+        let is_polled = self.handler.is_none();
         let fetcher = Fetcher::new(
             self.fetch_state.clone(),
             slot.clone(),
             queue.clone(),
-            self.handler.is_none(),
+            is_polled,
         );
         queue.spawn_until_draining(fetcher.run());
         match self.handler.clone() {

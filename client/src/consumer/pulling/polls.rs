@@ -1,6 +1,5 @@
-//! Implements `PullConsumer::poll`. A polled batch stays *unfinished* until it is marked as consumed, which lets its
-//! offsets be committed. A call of `commit` marks the batch. With automatic commit, `shutdown` and the next `poll` mark
-//! it too.
+//! Implements `PullConsumer::poll`. To *finish* a polled batch is to mark it as consumed, which lets its offsets be
+//! committed. A call of `commit` finishes the batch. With automatic commit, so do `shutdown` and the next `poll`.
 //!
 //! Each clone of the consumer has a `Poller`, and all share one `PollState`. Batches are tracked for each clone, so
 //! that one worker's poll does not finish the messages that another is still processing.
@@ -26,8 +25,8 @@ use crate::error::{Error, Result};
 pub(in crate::consumer) struct PollState {
     pub(in crate::consumer) assignment: Arc<Assignment>,
     next_id: AtomicU64,
-    /// By poller id: the batches that were polled and are not marked as consumed yet. A clone has an entry, possibly
-    /// empty, from its first poll until it is dropped.
+    /// By poller id: the batches that were polled and are not finished yet. A clone has an entry, possibly empty,
+    /// from its first poll until it is dropped.
     unfinished: Mutex<BTreeMap<u64, Vec<Batch>>>,
     orphaned: Mutex<Option<OrphanedBatches>>,
 }
@@ -166,17 +165,19 @@ impl Drop for Poller {
         let polls = &self.polls;
         let mut unfinished = polls.unfinished.lock();
         let batches = unfinished.remove(&self.id).unwrap_or_default();
-        let Some(last) = batches.last() else { return };
+        let Some(last_batch) = batches.last() else {
+            return;
+        };
         if polls.assignment.membership().stopping.is_cancelled() {
             return;
         }
         // The reason for the drop is unknown, so the clone counts as temporary only if no other live clone has polled
         // (as they would in a pool of workers), the thread is not panicking, and the application still holds all
         // messages of the last poll.
-        if unfinished.is_empty()
+        let is_temporary = unfinished.is_empty()
             && !std::thread::panicking()
-            && last.messages.iter().all(Delivery::has_clone)
-        {
+            && last_batch.messages.iter().all(Delivery::has_clone);
+        if is_temporary {
             let first_new_id = polls.next_id.load(Ordering::Relaxed);
             *polls.orphaned.lock() = Some(OrphanedBatches {
                 batches,

@@ -30,6 +30,9 @@ use crate::consumer::status::ConsumerEvent;
 use crate::error::{Error, Result};
 use crate::process_queue::ProcessQueue;
 
+/// The `min_offset` with which `correct_offset` always seeks.
+const NOTHING_DELETED: i64 = 0;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
     Open,
@@ -148,7 +151,7 @@ impl AssignedQueue {
         self.with_buffer(|messages| messages.len() > messages.waiting_count())
     }
 
-    /// The next pull starts at offset `next`.
+    /// Adds pulled messages to the buffer. The next pull starts at offset `next`.
     pub(super) fn put(&self, messages: Vec<Delivery>, next: i64) {
         let state = &mut *self.state.lock();
         if state.phase != Phase::Open {
@@ -160,10 +163,10 @@ impl AssignedQueue {
             self.messages_arrived.notify_one();
         }
         self.continuity.advance_to(next);
-        let sized = messages
+        let entries = messages
             .into_iter()
             .map(|message| (message.queue_offset(), message.body().len(), message));
-        state.messages.put(sized, next);
+        state.messages.put(entries, next);
         state.charge.resize(state.messages.bytes());
     }
 
@@ -270,12 +273,15 @@ impl AssignedQueue {
         let from = self.with_buffer(ProcessQueue::next_offset);
         if to > from && to <= min_offset {
             self.put(Vec::new(), to);
-        } else if !self.request_seek(if to > from {
-            to
         } else {
-            to.min(self.committable())
-        }) {
-            return;
+            let seek_offset = if to > from {
+                to
+            } else {
+                to.min(self.committable())
+            };
+            if !self.request_seek(seek_offset) {
+                return;
+            }
         }
         tracing::warn!(
             queue = %self.queue, group, from, to,
@@ -296,9 +302,8 @@ impl AssignedQueue {
             .continuity
             .check(core, group, &self.queue, master)
             .await?;
-        // Pass 0 as `min_offset`, so that `correct_offset` always seeks.
         Ok(divergence_offset
-            .inspect(|offset| self.correct_offset(*offset, 0))
+            .inspect(|offset| self.correct_offset(*offset, NOTHING_DELETED))
             .is_none())
     }
 
@@ -309,7 +314,7 @@ impl AssignedQueue {
             .continuity
             .is_broken_by(offset, first.store_timestamp());
         if has_diverged {
-            self.correct_offset(offset, 0);
+            self.correct_offset(offset, NOTHING_DELETED);
         }
         !has_diverged
     }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{OWN_FILTER, PullMessageRequest, PullMessageResponse};
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::message::split_records;
 use minimq_protocol::sys_flag::pull;
 use tokio::time::Instant;
@@ -86,10 +87,10 @@ impl Pull<'_> {
         };
         let pulled = if self.has_wasm_filter() {
             // `call` monitors only the filter server, which may still answer probes while the broker behind it hangs.
-            // So monitor the broker too. No second pull is sent for `broker_watch`.
+            // So monitor the broker too. `broker_watch` only describes what to monitor, and sends no second pull.
             //
-            // `hold` is zero so that a successful probe of the broker does not mark the queue as healthy, because the
-            // filter server may still refuse this pull.
+            // With a `hold` of zero, a successful probe of the broker does not mark the queue as healthy. That matters
+            // because the filter server may still refuse this pull.
             let broker_watch = LongPoll {
                 hold: Duration::ZERO,
                 ..self.long_poll(broker.addr)
@@ -106,6 +107,7 @@ impl Pull<'_> {
         } else {
             self.call(broker.addr, request, has_alternative).await?
         };
+        // `verify_answer` repeats the check of `verify_continuity`, using the answer's first message.
         if let PullOutcome::Records(_, records) = &pulled
             && let Some(Ok(first)) = split_records(records.clone()).next()
             && !self.queue.verify_answer(&first)
@@ -135,7 +137,7 @@ impl Pull<'_> {
         {
             return Some(PullTarget {
                 addr,
-                is_slave: *id != 0,
+                is_slave: *id != MASTER_ID,
             });
         }
         Some(PullTarget { addr, is_slave })
@@ -158,14 +160,20 @@ impl Pull<'_> {
         // A `PullConsumer` sends its filter with each pull. For other consumers, and for a WebAssembly filter, the
         // server uses the filter registered earlier.
         let send_expression = self.is_polled && !has_wasm_filter;
+        let (is_long_poll, is_lite_pull) = (true, false);
         let header = PullMessageRequest {
             consumer_group: group,
             topic: self.topic(),
             queue_id: self.queue.queue.queue_id,
             queue_offset: self.queue.with_buffer(ProcessQueue::next_offset),
             max_msg_nums: settings.pull_batch(),
-            // The arguments are: commit offset, long poll, subscription included, class filter, lite pull.
-            sys_flag: pull::build(commit, true, send_expression, has_wasm_filter, false),
+            sys_flag: pull::build(
+                commit,
+                is_long_poll,
+                send_expression,
+                has_wasm_filter,
+                is_lite_pull,
+            ),
             commit_offset: if commit { committable } else { 0 },
             suspend_timeout_millis: settings.pull_hold.as_millis() as i64,
             subscription: send_expression

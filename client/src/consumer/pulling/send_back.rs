@@ -23,6 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const DEFAULT_RETRIES: i32 = 16;
 /// The delay level of a message's first retry. Each further retry is one level higher.
 const FIRST_RETRY_LEVEL: i32 = 3;
+const DEAD_LETTER_LEVEL: i32 = -1;
 
 pub(super) struct SendBack<'a> {
     membership: &'a Membership,
@@ -74,12 +75,12 @@ impl<'a> SendBack<'a> {
         if delivery.local_retries > 0 && self.send_dead_letter(delivery).await.is_ok() {
             return Ok(());
         }
-        self.retry_at_level(delivery, -1).await
+        self.retry_at_level(delivery, DEAD_LETTER_LEVEL).await
     }
 
     pub(super) async fn retry_after(&self, delivery: &Delivery, delay: Duration) -> Result<()> {
         if delivery.attempts() >= self.max_retries {
-            return self.retry_at_level(delivery, -1).await;
+            return self.retry_at_level(delivery, DEAD_LETTER_LEVEL).await;
         }
         // A send-back supports only delay levels, so send a copy with a timer.
         self.send_retry(delivery, (property::TIMER_DELAY_MS, ms_text(delay)))
@@ -189,8 +190,9 @@ impl<'a> SendBack<'a> {
                 continue;
             }
             let queue = MessageQueue::new(&*outgoing.topic, broker, 0);
-            // The argument 1 is the number of queues that the topic gets if the broker has to create it.
-            let request = outgoing.request(CLIENT_INNER_PRODUCER_GROUP, 1, &queue);
+            let queue_count_if_created = 1;
+            let request =
+                outgoing.request(CLIENT_INNER_PRODUCER_GROUP, queue_count_if_created, &queue);
             match self.core.remoting.call(addr, request, TIMEOUT).await {
                 Ok(answer) => match answer.code {
                     // All of these codes mean that the copy is stored.

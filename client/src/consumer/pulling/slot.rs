@@ -13,7 +13,7 @@ use crate::consumer::status::ConsumerPart;
 
 pub(super) struct QueueSlot {
     pub(super) queue: Arc<MessageQueue>,
-    /// `None` until the queue is acquired.
+    /// The part of the state that a seek replaces. `None` while this consumer does not own the queue.
     pub(super) owned: watch::Sender<Option<Arc<AssignedQueue>>>,
     pub(super) paused: watch::Sender<bool>,
     /// Cancelled when a rebalance takes the queue away, or the consumer stops.

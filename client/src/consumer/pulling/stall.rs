@@ -56,6 +56,7 @@ pub(super) async fn report_stalls(queue: &AssignedQueue, is_polled: bool) {
     }
 }
 
+/// Whether the buffer has no message left to hand out, and is too full to pull more.
 fn is_blocked(queue: &AssignedQueue) -> bool {
     let membership = &queue.membership;
     queue.with_buffer(|messages| {

@@ -118,8 +118,8 @@ impl StartOffsets {
             }
             StartFrom::Time(time) => {
                 let stored = join_all(queues.iter().map(|queue| self.has_offset(queue))).await;
-                let is_new = !stored.iter().any(|stored| matches!(stored, Ok(true)));
-                let fallback = if is_new {
+                let is_new_group = !stored.iter().any(|stored| matches!(stored, Ok(true)));
+                let fallback = if is_new_group {
                     Fallback::TimeOfNewGroup(time)
                 } else {
                     Fallback::Time(time)
@@ -142,7 +142,7 @@ impl StartOffsets {
         }
     }
 
-    /// Discards the queue's fallback, which applies only once.
+    /// Chooses the queue's start offset, and then discards its fallback, which applies only once.
     pub(super) async fn resolve(&self, queue: &MessageQueue) -> Result<StartOffset> {
         // The application may have assigned this queue without subscribing, so its topic may have no fallbacks yet. If
         // there is no route, the topic is recorded without fallbacks, and is read from its beginning once it appears.
@@ -168,8 +168,8 @@ impl StartOffsets {
         {
             return;
         }
-        let stored = join_all(fallbacks.keys().map(|queue| self.commit_end_offset(queue))).await;
-        if let Some(error) = stored.into_iter().find_map(Result::err) {
+        let results = join_all(fallbacks.keys().map(|queue| self.commit_end_offset(queue))).await;
+        if let Some(error) = results.into_iter().find_map(Result::err) {
             tracing::debug!(topic, %error, "the start is stored only when the queues are taken");
         }
     }
@@ -264,12 +264,13 @@ async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue)
                 .filter(|offset| *offset > 0)?;
             // If a search for the last consumed message's time returns the first offset of `queue`, assume that the
             // queue began after that message.
+            let boundary_type = None;
             let nearest_offset = core
                 .offset_at(
                     OffsetSource::Master,
                     queue,
                     offsets.last_timestamp,
-                    None,
+                    boundary_type,
                     OFFSET_TIMEOUT,
                 )
                 .await

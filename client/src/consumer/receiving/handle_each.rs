@@ -37,8 +37,8 @@ pub(in crate::consumer) async fn handle_each(inbox: Arc<Inbox>, handler: Arc<Han
         drop(handler.acquire_permit().await);
         budget.wait_for_room().await;
         _ = suspended.wait_for(|is_suspended| !is_suspended).await;
-        let max = (handler.permits.available_permits().max(1) * settings.handler_batch)
-            .min(settings.pull_batch() as usize);
+        let free_handlers = handler.permits.available_permits().max(1);
+        let max = (free_handlers * settings.handler_batch).min(settings.pull_batch() as usize);
         let received = tokio::select! {
             received = inbox.receive(max, Duration::MAX) => received,
             _ = suspended.changed() => continue,
@@ -79,9 +79,9 @@ async fn handle(
         () = settler.drained.cancelled() => return,
         handled = handler.call(messages[0].queue(), &deliveries) => handled,
     };
-    let outcomes = messages.iter().enumerate();
+    let indexed_messages = messages.iter().enumerate();
     let mut settling =
-        join_all(outcomes.map(|(index, message)| {
+        join_all(indexed_messages.map(|(index, message)| {
             settle(&settler.membership, message, handled.outcomes.get(index))
         }));
     if tokio::time::timeout(SLOW_BROKER_TIMEOUT, &mut settling)
@@ -100,7 +100,7 @@ async fn settle(membership: &Membership, message: &Taken, outcome: Outcome) {
             Outcome::Done => message.ack().await,
             Outcome::Retry => message.retry().await,
             Outcome::RetryAtLevel(level) => {
-                // `Outcome::retry_after` encodes its delay in `level`.
+                // `level` is either a delay that `Outcome::retry_after` has encoded, or an ordinary delay level.
                 let delay = outcome
                     .delay()
                     .unwrap_or_else(|| default_delay_of_level(level));

@@ -140,7 +140,7 @@ impl Inbox {
         }
     }
 
-    /// Never returns.
+    /// Keeps the sources in line with the topics' routes. Never returns.
     pub(in crate::consumer) async fn follow_routes(self: Arc<Self>) {
         let Membership { core, changed, .. } = self.membership();
         loop {
@@ -192,15 +192,15 @@ impl Inbox {
                 .readable
                 .chunk_by(|a, b| a.broker_name == b.broker_name)
             {
-                let name = SourceKey {
+                let key = SourceKey {
                     topic: topic.name().to_owned(),
                     broker_name: queues[0].broker_name.clone(),
                 };
-                let mut entry = previous.remove(&name).unwrap_or_else(|| SourceEntry {
+                let mut entry = previous.remove(&key).unwrap_or_else(|| SourceEntry {
                     source: MessageSource::new(
                         self.settler.clone(),
                         self.receiving,
-                        name.clone(),
+                        key.clone(),
                         from,
                     ),
                     activity: Activity::Idle,
@@ -212,7 +212,7 @@ impl Inbox {
                 if !entry.source.health.is_healthy() {
                     self.fetch_if_idle(&mut entry, FetchKind::BeginOnly);
                 }
-                state.sources.insert(name, entry);
+                state.sources.insert(key, entry);
             }
             topic.indicator.report_healthy();
         }
@@ -250,6 +250,7 @@ impl Inbox {
                 {
                     return Err(error);
                 }
+                // The broker may hold each poll until then.
                 let until = deadline.clamp(now, now + settings.pull_hold.max(MIN_PERIOD));
                 // Even a call that does not wait asks each source once.
                 for entry in state
@@ -284,11 +285,11 @@ impl Inbox {
             !self.receiving.auto_renew
                 && now > buffered.arrived_at + self.receiving.invisible_time.max(MAX_BUFFER_TIME)
         };
-        let first = state.messages.partition_point(is_stale);
-        let end = state.messages.len().min(first.saturating_add(max));
+        let first_fresh = state.messages.partition_point(is_stale);
+        let end = state.messages.len().min(first_fresh.saturating_add(max));
         state
             .messages
-            .drain(first..end)
+            .drain(first_fresh..end)
             .map(|buffered| buffered.message)
             .collect()
     }
@@ -311,7 +312,7 @@ impl Inbox {
             let entry = state
                 .given_back_to
                 .pop_front()
-                .and_then(|name| state.sources.get_mut(&name));
+                .and_then(|key| state.sources.get_mut(&key));
             let Some(entry) = entry.filter(|entry| entry.activity == Activity::Idle) else {
                 return;
             };
@@ -378,10 +379,10 @@ impl Inbox {
         source.health.report_failure(&error);
         // Errors of the retry topic do not make `receive` fail: that topic holds only retries left from pull mode, and
         // replayed dead letters.
-        let fails_call = !is_transient(&error) && !topic.starts_with(name::RETRY_PREFIX);
+        let fails_receive = !is_transient(&error) && !topic.starts_with(name::RETRY_PREFIX);
         self.update(source, |entry| {
             entry.activity = Activity::BackingOff;
-            entry.error = fails_call.then_some(error);
+            entry.error = fails_receive.then_some(error);
         });
         stopping
             .run_until_cancelled(async {
@@ -392,7 +393,7 @@ impl Inbox {
     }
 
     fn update(&self, source: &Arc<MessageSource>, update: impl FnOnce(&mut SourceEntry)) {
-        // Compare identities: the source may have left the route, and been replaced by a new one with the same name.
+        // Compare identities: the source may have left the route, and been replaced by a new one with the same key.
         if let Some(entry) = self
             .state
             .lock()
@@ -421,12 +422,12 @@ impl Inbox {
                 .pop_front_if(|buffered| buffered.arrived_at <= cutoff)
             {
                 let queue = message.queue();
-                let name = SourceKey {
+                let key = SourceKey {
                     topic: queue.topic.clone(),
                     broker_name: queue.broker_name.clone(),
                 };
-                if !state.given_back_to.contains(&name) {
-                    state.given_back_to.push_back(name);
+                if !state.given_back_to.contains(&key) {
+                    state.given_back_to.push_back(key);
                 }
                 unclaimed.push(message);
             }

@@ -127,8 +127,8 @@ impl Settler {
             .try_for_each(|result| effects.track(result))
     }
 
-    /// For a retry or a rejection, pass `delivery`. Its error text goes to the broker, and it is needed to report a
-    /// dead letter.
+    /// For a retry or a rejection, pass `delivery`. It supplies the error text for the broker, and is reported if
+    /// the message becomes a dead letter.
     pub(super) async fn change(
         &self,
         receipt: &Receipt,

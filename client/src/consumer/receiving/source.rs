@@ -243,6 +243,7 @@ impl MessageSource {
         let mut queue = None::<Arc<MessageQueue>>;
         for record in split_records(answer.body.clone()) {
             let record = record.map_err(|error| Error::bad_answer(addr, error))?;
+            // Consecutive records of one queue share its `MessageQueue`.
             queue.take_if(|queue| queue.queue_id != record.queue_id());
             let queue = queue.get_or_insert_with(|| {
                 Arc::new(MessageQueue::new(
@@ -267,8 +268,18 @@ impl MessageSource {
                 unpacked.skipped.push(SkippedMessage::OverBudget(receipt));
             } else {
                 let body = Delivery::decompressed_body(&core.settings, &record);
-                let with_body =
-                    |body| Delivery::with_body(&core.settings, record, body, Some(queue), 0, 0);
+                // Unlike a pull, a receive does not report the queue's minimum and maximum offsets.
+                let (min_offset, max_offset) = (0, 0);
+                let with_body = |body| {
+                    Delivery::with_body(
+                        &core.settings,
+                        record,
+                        body,
+                        Some(queue),
+                        min_offset,
+                        max_offset,
+                    )
+                };
                 match body {
                     Ok(body) => unpacked.messages.push(Taken::new(
                         self.settler.clone(),

@@ -1,4 +1,5 @@
-//! Reports the stalled queues of a consumer in receive mode.
+//! Reports the stalled queues of a consumer in receive mode: those with a message that the application does not finish,
+//! and ordered ones with a message that keeps failing.
 //!
 //! The records in `unsettled` show only which queues may be stalled. Each check asks the brokers of those queues
 //! whether the group's settings demand ordered delivery, and for each queue's oldest unacknowledged offset.

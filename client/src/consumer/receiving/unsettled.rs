@@ -59,7 +59,7 @@ impl Entry {
             (DeliveryState::Held { .. }, _) => true,
             // Without ordering, no later message waits for a retry.
             (DeliveryState::Returned, _) if !progress.is_ordered => false,
-            // If this is the oldest unacknowledged message, it blocks the queue. Otherwise it is already finished.
+            // The oldest unacknowledged message blocks the queue. Any message before it is already finished.
             (_, Some(oldest)) if oldest >= offset => oldest == offset,
             // The broker reports no offset, or an earlier one, so this message's state is unknown. Keep tracking it for
             // a limited time.

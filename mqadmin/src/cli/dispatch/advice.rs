@@ -35,9 +35,10 @@ const EXEMPT_LINES: &[&str] = &[
     "# Written by mqadmin electMaster",
 ];
 
-fn files(parts: &str) -> Vec<PathBuf> {
+/// The files at or below `relative_paths`, which are separated by spaces.
+fn files(relative_paths: &str) -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let mut paths = Vec::from_iter(parts.split(' ').map(|part| root.join(part)));
+    let mut paths = Vec::from_iter(relative_paths.split(' ').map(|path| root.join(path)));
     let mut files = Vec::new();
     while let Some(path) = paths.pop() {
         if path.is_dir() {
@@ -61,7 +62,7 @@ fn user_visible_text(path: &Path) -> String {
         .split("#[cfg(test)]\nmod tests {")
         .next()
         .filter(|_| !path.iter().any(is_test));
-    let mut readable = String::new();
+    let mut visible = String::new();
     for line in code.unwrap_or_default().lines().map(str::trim) {
         let skipped_prefixes = ["//", "name: \"", "example: \"", "Verb::Alias("];
         if skipped_prefixes.iter().any(|start| line.starts_with(start))
@@ -70,13 +71,13 @@ fn user_visible_text(path: &Path) -> String {
             continue;
         }
         // A backslash continues a string on the next line.
-        readable.push_str(
+        visible.push_str(
             &line
                 .strip_suffix('\\')
                 .map_or_else(|| format!("{line}\n"), str::to_owned),
         );
     }
-    readable
+    visible
 }
 
 /// The words after each `mqadmin` that is in backticks or begins a line.
@@ -110,12 +111,13 @@ fn is_known(advice: &str) -> bool {
         };
         let first = line.first().map_or("", String::as_str);
         let is_noun = Noun::named(first).is_some();
-        return ["help", "version"].contains(&first)
-            || line.get(usize::from(is_noun)).is_none_or(is_placeholder);
+        let command_or_verb = line.get(usize::from(is_noun));
+        return ["help", "version"].contains(&first) || command_or_verb.is_none_or(is_placeholder);
     };
     !matches!(call.check_syntax(), Err(Failure::Syntax(error)) if error.kind() == ErrorKind::UnknownArgument)
 }
 
+/// The flat commands in `text` that have a noun-verb form.
 fn outdated_names(text: &str) -> Vec<String> {
     let is_in_word = |letter: char| letter.is_alphanumeric() || "-_/".contains(letter);
     let mut found = Vec::new();
@@ -198,5 +200,6 @@ fn wrong_advice_is_noticed() {
         outdated_names("see clusterDiagnose, or `mqadmin send T`").len(),
         2
     );
+    // `heldPulls` has no noun-verb form.
     assert!(outdated_names("send it with `mqadmin topic produce`, and see heldPulls").is_empty());
 }

@@ -23,12 +23,12 @@ tool, with the same options. `mqadmin help COMMAND` prints the same facts in a t
 fn escape_markdown(text: &str) -> String {
     let mut is_code = false;
     let mut out = String::new();
-    for letter in text.chars() {
-        is_code ^= letter == '`';
-        if letter == '|' || !is_code && "*<[".contains(letter) {
+    for character in text.chars() {
+        is_code ^= character == '`';
+        if character == '|' || !is_code && "*<[".contains(character) {
             out.push('\\');
         }
-        out.push(if letter == '\n' { ' ' } else { letter });
+        out.push(if character == '\n' { ' ' } else { character });
     }
     out
 }
@@ -100,6 +100,7 @@ fn command_section(name: &str, spec: &CommandSpec) -> String {
     if let Some(verb) = verb_for(name) {
         _ = write!(text, " See also [{verb}](#{}).", verb.replace(' ', "-"));
     }
+    // Several examples are separated by a line break and two spaces. Give each its own code span.
     let examples = spec.example_as(name).replace("\n  ", "`, `");
     _ = writeln!(text, "\nExample: `{examples}`");
     if !options.is_empty() {

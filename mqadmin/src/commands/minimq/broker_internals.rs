@@ -131,12 +131,12 @@ async fn list_long_polls(cx: &Context, args: &MastersArgs) -> Outcome {
     let (answers, failures) = cx
         .fan_out(&brokers, |addr| cx.admin.held_pulls(addr))
         .await?;
-    let pulls = flatten_answers(answers, |mut list| {
+    let polls_by_queue = flatten_answers(answers, |mut list| {
         list.pulls.sort_by(|a, b| a.queue.cmp(&b.queue));
         list.pulls
     });
     let report = Report::default().columns(
-        &pulls,
+        &polls_by_queue,
         &[
             ("#Addr", "addr", |(addr, _)| plain_cell(*addr)),
             ("", "queue", |(_, polls)| {

@@ -39,7 +39,8 @@ struct ConfigCheckArgs {
 }
 
 async fn check(cx: &Context, args: &ConfigCheckArgs) -> Outcome {
-    refuse_without(args.role.is_some() && args.file.is_none(), "--role", "FILE")?;
+    let has_role_without_file = args.role.is_some() && args.file.is_none();
+    refuse_without(has_role_without_file, "--role", "FILE")?;
     match args.file.as_deref() {
         Some(path) => check_file(args, path),
         None => compare_running_brokers(cx, args).await,
@@ -215,17 +216,17 @@ fn find_problems(settings: &[(&BrokerAddress, BTreeMap<String, String>)]) -> Vec
         .collect();
     for cluster in clusters {
         for (key, why) in MUST_MATCH {
-            let mut values: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+            let mut addrs_by_value: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
             let in_cluster = settings
                 .iter()
                 .filter(|(member, _)| member.cluster == cluster);
             for (member, table) in in_cluster {
                 if let Some(value) = table.get(*key) {
-                    values.entry(value).or_default().push(&member.addr);
+                    addrs_by_value.entry(value).or_default().push(&member.addr);
                 }
             }
-            if values.len() > 1 {
-                let parts: Vec<String> = values
+            if addrs_by_value.len() > 1 {
+                let parts: Vec<String> = addrs_by_value
                     .iter()
                     .map(|(value, addrs)| format!("\"{value}\" at {}", addrs.join(", ")))
                     .collect();
@@ -298,22 +299,22 @@ mod tests {
                 .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
                 .collect()
         };
-        let (a, b, s) = (
+        let (master_a, master_b, slave_a) = (
             member("a", 0, "10.0.0.1:1"),
             member("b", 0, "0.0.0.0:1"),
             member("a", 1, "10.0.0.3:1"),
         );
         let settings = [
             (
-                &a,
+                &master_a,
                 table(&[("maxMessageSize", "1"), ("brokerRole", "SYNC_MASTER")]),
             ),
             (
-                &b,
+                &master_b,
                 table(&[("maxMessageSize", "2"), ("brokerRole", "SYNC_MASTER")]),
             ),
             (
-                &s,
+                &slave_a,
                 table(&[("maxMessageSize", "1"), ("brokerRole", "ASYNC_MASTER")]),
             ),
         ];

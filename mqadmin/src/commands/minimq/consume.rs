@@ -126,16 +126,21 @@ impl<'g> Output<'g> {
         // Control characters are escaped, except in raw bodies that go to a file or a pipe.
         let is_on_terminal = || self.path.is_none() && std::io::stdout().is_terminal();
         let escaped = |line: &str| escape_line(line).into_owned().into_bytes();
+        let with_body = true;
         let mut bytes = match self.message_format {
             MessageFormat::Body if is_on_terminal() => {
                 escaped(&String::from_utf8_lossy(message.body()))
             }
             MessageFormat::Body => message.body().to_vec(),
             MessageFormat::Json => escaped(&message_json(message).to_string()),
-            MessageFormat::Text if self.path.is_some() => escaped(
-                &Charset::Utf8.rocketmq_style_line(&message.queue().broker_name, message, true),
-            ),
-            MessageFormat::Text => escaped(&message_line(message, true)),
+            MessageFormat::Text if self.path.is_some() => {
+                escaped(&Charset::Utf8.rocketmq_style_line(
+                    &message.queue().broker_name,
+                    message,
+                    with_body,
+                ))
+            }
+            MessageFormat::Text => escaped(&message_line(message, with_body)),
         };
         bytes.push(b'\n');
         self.written += 1;
@@ -171,11 +176,8 @@ impl<'g> Output<'g> {
 
 async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
     let topic = &args.topic;
-    refuse_without(
-        args.idle.is_some() && args.group.is_none(),
-        "--idle",
-        "--group",
-    )?;
+    let is_idle_without_group = args.idle.is_some() && args.group.is_none();
+    refuse_without(is_idle_without_group, "--idle", "--group")?;
     let selection = Selection::new(&args.period, &args.content)?;
     for (option, is_given) in [
         ("--begin", args.period.begin.is_some()),
@@ -236,7 +238,8 @@ async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
             let offsets = selection.offset_range(cx, queue).await?;
             let write = |message| {
                 output.write(&message)?;
-                Ok(!output.has_reached_max())
+                let continues_scan = !output.has_reached_max();
+                Ok(continues_scan)
             };
             selection.scan(cx, queue, offsets, write).await?;
         }

@@ -23,6 +23,7 @@ use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 /// The most characters of a letter's error that the list shows.
 const ERROR_WIDTH: usize = 120;
+const FULL_WIDTH: usize = usize::MAX;
 const DEFAULT_MAX: usize = 100;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -93,17 +94,17 @@ const COLUMNS: &[Column<Letter>] = &[
         formatted_cell(letter.stored_ms, text::time_or_na(letter.stored_ms))
     }),
     ("#Message ID", "id", |letter| {
-        formatted_cell(&*letter.id, text::one_line(&letter.id, usize::MAX))
+        formatted_cell(&*letter.id, text::one_line(&letter.id, FULL_WIDTH))
     }),
     ("#Topic", "topic", |letter| {
-        formatted_cell(&*letter.topic, text::one_line(&letter.topic, usize::MAX))
+        formatted_cell(&*letter.topic, text::one_line(&letter.topic, FULL_WIDTH))
     }),
     ("#Tags", "tags", |letter| {
         let tag = letter.tag.as_deref();
-        formatted_cell(tag, text::one_line(tag.unwrap_or_default(), usize::MAX))
+        formatted_cell(tag, text::one_line(tag.unwrap_or_default(), FULL_WIDTH))
     }),
     ("#Keys", "keys", |letter| {
-        let keys = text::one_line(&letter.keys.join(" "), usize::MAX);
+        let keys = text::one_line(&letter.keys.join(" "), FULL_WIDTH);
         formatted_cell(letter.keys.clone(), keys)
     }),
     ("#Attempts", "attempts", |letter| {
@@ -259,12 +260,11 @@ pub(crate) async fn replay_or_discard(
         DeadLetterAction::Replay => format!("Dead letters sent to group {group} again: {count}"),
         DeadLetterAction::Discard => format!("Dead letters of group {group} discarded: {count}"),
     };
-    // Tell the user if the replayed messages must wait because the group has no member online. The query for the
-    // group's connections fails in that case.
-    let is_waiting = handling == DeadLetterAction::Replay
+    // The query for the group's connections fails if no member is online.
+    let letters_wait_for_member = handling == DeadLetterAction::Replay
         && count > 0
         && cx.admin.consumer_connections(group, None).await.is_err();
-    let offline_hint = is_waiting.then(|| {
+    let offline_hint = letters_wait_for_member.then(|| {
         let topic = name::retry_topic(group);
         format!("No running member was found. They wait in {topic}, which push consumers, receivers and `mqadmin \
                  topic consume -g` read. Other pull consumers do not.")

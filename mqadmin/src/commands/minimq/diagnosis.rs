@@ -43,12 +43,12 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
     let Diagnosis {
         state,
         broker_count,
-        findings: found,
+        findings,
         // Findings about servers that the account may not examine.
         hidden,
         failures,
     } = diagnose_cluster(cx, args.cluster.as_deref(), args.limits).await?;
-    let json: Vec<_> = found
+    let json: Vec<_> = findings
         .iter()
         .map(|finding| {
             let mut json = json!({
@@ -77,7 +77,7 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
     let report = report.with_json(json!({
         "brokers": broker_count,
         "findings": json,
-        "notExamined": Vec::from_iter(hidden.iter().map(|one| &one.subject)),
+        "notExamined": Vec::from_iter(hidden.iter().map(|finding| &finding.subject)),
     }));
     let mut report = node_table::with_json_fields(report, &state);
     let limit = if args.all {
@@ -85,7 +85,7 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
     } else {
         MAX_PRINTED_PER_KIND
     };
-    for same_kind in found.chunk_by(|a, b| (a.severity, a.kind) == (b.severity, b.kind)) {
+    for same_kind in findings.chunk_by(|a, b| (a.severity, a.kind) == (b.severity, b.kind)) {
         report = same_kind.iter().take(limit).fold(report, with_finding);
         if let Some(next) = same_kind.get(limit) {
             report = report.line(format!(
@@ -95,10 +95,13 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
             ));
         }
     }
-    for part in &hidden {
-        report = report.line(format!("Not examined: {}: {}", part.subject, part.reason));
+    for finding in &hidden {
+        report = report.line(format!(
+            "Not examined: {}: {}",
+            finding.subject, finding.reason
+        ));
     }
-    if found.is_empty() {
+    if findings.is_empty() {
         let checked = text::count(broker_count, state.noun());
         let line = match dialect::is_plain_mode() {
             true if !hidden.is_empty() => {
@@ -114,7 +117,7 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
         report = report.coloured_line(Colour::Green, line);
     }
     // Count `hidden` too, so that `--check` does not pass with servers unexamined.
-    let errors = found
+    let errors = findings
         .iter()
         .chain(&hidden)
         .filter(|finding| finding.severity == Severity::Error)

@@ -107,7 +107,7 @@ struct FilterAttachArgs {
     #[arg(long, conflicts_with = "condition")]
     no_params: bool,
     /// If the filter fails on a message: fail, pass, drop or dead-letter [default: as before, else fail]
-    #[arg(long, value_parser = on_error)]
+    #[arg(long, value_parser = parse_error_policy)]
     on_error: Option<&'static str>,
 }
 
@@ -193,14 +193,14 @@ fn describe_error_policy(policy: &str) -> String {
     format!("If the filter fails, {effect}.")
 }
 
-fn on_error(text: &str) -> Result<&'static str, WrongValue> {
+fn parse_error_policy(text: &str) -> Result<&'static str, WrongValue> {
     let known = FilterAttachment::ON_ERROR;
     let found = known.iter().copied().find(|policy| *policy == text);
     found.ok_or_else(|| WrongValue(format!("is one of {}, not {text:?}", known.join(", "))))
 }
 
 /// Waits until the change has spread through the catalog, if there is one, and reports the change. `remedy` is printed
-/// for each broker that missed it.
+/// for each broker that missed the change.
 ///
 /// A broker that has been down for a long time causes no error, because the name servers have forgotten it. So the
 /// report also names the brokers that have the change, which lets the operator notice that one is absent.
@@ -311,11 +311,11 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     cx.record_all_unreached_sets(Needs::AnyMember).await?;
     let deployed = cx.admin.deployed_filters().await?;
     // Settings that the command line omits are inherited from the group's latest attachment.
-    let before = deployed
+    let existing = deployed
         .brokers
         .iter()
         .filter_map(|broker| Some(&broker.attached(group, topic)?.attachment));
-    if let Some(before) = before.max_by_key(|previous| previous.attached_timestamp) {
+    if let Some(before) = existing.max_by_key(|previous| previous.attached_timestamp) {
         attachment.on_error.clone_from(&before.on_error);
         // Keep the parameters when only the version changes: without them, the filter could drop every message.
         if before.name == attachment.name && attachment.parameters.is_empty() && !args.no_params {

@@ -30,6 +30,7 @@ struct FilterNewArgs {
     template: Language,
 }
 
+/// `NAME` stands for the project's name, and `PARSER` for the dependency on a JSON parser, if the template has one.
 const MANIFEST: &str = r#"[package]
 name = "NAME"
 version = "0.1.0"
@@ -235,10 +236,10 @@ impl Template {
 
 /// The shell command that runs this mqadmin from any working directory.
 fn mqadmin_command() -> String {
-    let called = std::env::args()
+    let program_path = std::env::args()
         .next()
-        .filter(|called| called.contains('/'));
-    let path = called.and_then(|called| std::path::absolute(called).ok());
+        .filter(|program| program.contains('/'));
+    let path = program_path.and_then(|program| std::path::absolute(program).ok());
     path.map_or("mqadmin".to_owned(), |path| {
         text::quoted(&path.to_string_lossy())
     })

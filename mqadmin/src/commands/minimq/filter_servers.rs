@@ -84,7 +84,9 @@ async fn push(cx: &Context, args: &FilterPushArgs) -> Outcome {
             }
         }
     }
-    if let (true, Some(failure)) = (accepted_by.is_empty(), first_failure) {
+    if accepted_by.is_empty()
+        && let Some(failure) = first_failure
+    {
         return Err(failure);
     }
     let lines = accepted_by
@@ -149,10 +151,13 @@ fn add_idle_filters(filters: &mut Vec<FilterStats>, deployed: &ClusterFilters, b
         if !filters.iter().any(|filter| {
             filter.topic == attachment.topic && filter.consumer_group == attachment.group
         }) {
+            // A module is shown as `NAME@VERSION`. An expression is shown by its fixed name, without its text.
+            let class_name = match attachment.expression() {
+                Some(_) => attachment.name.clone(),
+                None => attachment.filter(),
+            };
             filters.push(FilterStats {
-                class_name: attachment
-                    .expression()
-                    .map_or_else(|| attachment.filter(), |_| attachment.name.clone()),
+                class_name,
                 consumer_group: attachment.group.clone(),
                 hash: attachment.hash.clone(),
                 state: IDLE.to_owned(),

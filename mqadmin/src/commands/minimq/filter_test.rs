@@ -138,8 +138,8 @@ impl FilterRun {
             args.topic.as_deref().unwrap_or_default(),
             group,
         )?;
-        let module = filter.observed_with(parameters(&args.parameters)?);
-        Ok(Self::new(name, TestedFilter::Module(module.into())))
+        let filter = filter.observed_with(parameters(&args.parameters)?);
+        Ok(Self::new(name, TestedFilter::Module(filter.into())))
     }
 
     fn new(name: String, filter: TestedFilter) -> Self {
@@ -185,10 +185,11 @@ impl FilterRun {
         word
     }
 
+    /// Returns the results as JSON and as text: a summary line, and then a line for each listed failure.
     fn report(&mut self) -> (serde_json::Value, Vec<String>) {
         let (p50, p99) = (self.quantile_micros(0.5), self.quantile_micros(0.99));
         let (kept, dropped, failed) = (self.kept, self.dropped, self.failed);
-        let filter = self.filter.summary();
+        let summary = self.filter.summary();
         let failures = self
             .failures
             .iter()
@@ -198,11 +199,11 @@ impl FilterRun {
             .iter()
             .map(|line| json!({ "message": line.message, "level": line.level, "text": line.text }));
         let json = json!({
-            "module": self.name, "hash": filter.hash, "size": filter.size,
+            "module": self.name, "hash": summary.hash, "size": summary.size,
             "messages": self.total(), "kept": kept, "dropped": dropped, "failed": failed,
             "p50Micros": p50, "p99Micros": p99, "failures": Vec::from_iter(failures),
-            "log": Vec::from_iter(log), "omittedLogLines": filter.omitted_log_lines,
-            "unreadParameters": filter.unread_parameters,
+            "log": Vec::from_iter(log), "omittedLogLines": summary.omitted_log_lines,
+            "unreadParameters": summary.unread_parameters,
         });
         let summary_line = format!(
             "{}: {kept} kept, {dropped} dropped, {failed} failed; {p50:.1} us median, {p99:.1} us at 99 %",
@@ -281,10 +282,11 @@ impl Comparison {
             text::count(self.differing, "message")
         ));
         let mut differences = Vec::new();
-        for (message, verdict, against) in &self.differences {
-            differences.push(json!({ "message": message, "verdict": verdict, "against": against }));
+        for (message, verdict, other_verdict) in &self.differences {
+            differences
+                .push(json!({ "message": message, "verdict": verdict, "against": other_verdict }));
             lines.push(format!(
-                "  {}: {tested_name} {verdict}, {other_name} {against}",
+                "  {}: {tested_name} {verdict}, {other_name} {other_verdict}",
                 text::one_line(message, usize::MAX)
             ));
         }
@@ -392,13 +394,15 @@ async fn test(cx: &Context, args: &FilterTestArgs) -> Outcome {
                 let scan = QueueScan::within(cx, queue, args.period.validated_range()?).await?;
                 scan.run(cx, |message| {
                     if tested.total() >= max_messages {
+                        // End the scan.
                         return Ok(false);
                     }
                     let kept =
                         evaluate_and_compare(&mut tested, &|| message.id(), message.record());
                     if kept && prints_kept {
                         kept_json.push(message_json(&message));
-                        lines.push(message_line(&message, true));
+                        let with_body = true;
+                        lines.push(message_line(&message, with_body));
                     }
                     Ok(true)
                 })
@@ -444,7 +448,8 @@ fn results_report(
     }
     if let Some(comparison) = comparison {
         let (json, lines) = comparison.report(&tested.name);
-        (result_json["against"], report) = (json, report.lines(lines));
+        report = report.lines(lines);
+        result_json["against"] = json;
     }
     report = report.with_json(result_json);
     if tested.failed > 0 {

@@ -63,17 +63,18 @@ pub(crate) async fn find(cx: &Context, topic: &str, args: &ScanArgs) -> Outcome 
         resume: args.resume.as_deref().unwrap_or_default(),
     };
     let bar = terminal::bar("{bar:40} {human_pos} of {human_len} messages searched, {eta} left");
-    let on_progress = |examined: i64, total: i64| {
+    let show_progress_and_continue = |examined: i64, total: i64| {
         bar.set_length(total as u64);
         bar.set_position(examined as u64);
         true
     };
+    let with_body = true;
     // Render each match at once: keeping the message would keep the whole buffer of its pull in memory.
     let render = |message| match cx.form {
         OutputFormat::Json => message_json(&message),
-        OutputFormat::Text => message_line(&message, true).into(),
+        OutputFormat::Text => message_line(&message, with_body).into(),
     };
-    let found = search.run(cx, render, on_progress).await;
+    let found = search.run(cx, render, show_progress_and_continue).await;
     bar.finish_and_clear();
     let found = found?;
     let stop = found.stop.map(|stop| match stop {

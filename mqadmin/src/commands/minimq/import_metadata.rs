@@ -108,9 +108,9 @@ fn read_metadata_file(path: &str) -> Result<Metadata, Failure> {
     })
 }
 
-fn divide_rounding_up(queues: &mut i32, masters: usize) {
+fn divide_rounding_up(queues: &mut i32, set_count: usize) {
     if *queues > 0 {
-        *queues = queues.unsigned_abs().div_ceil(masters as u32) as i32;
+        *queues = queues.unsigned_abs().div_ceil(set_count as u32) as i32;
     }
 }
 
@@ -211,12 +211,12 @@ async fn import_at(
         .await
         .unwrap_or_default()
         .subscription_group_table;
-    let set_group = async |group: &FullGroup| {
+    let import_group = async |group: &FullGroup| {
         cx.admin.create_full_group(addr, group).await?;
         warn_of_group_risks(cx, existing_groups.get(&group.group_name), group);
         Ok(())
     };
-    let group_results = cx.map_concurrently(groups, &set_group).await;
+    let group_results = cx.map_concurrently(groups, &import_group).await;
     let names = topics
         .iter()
         .map(|topic| ("topic", &topic.topic_name))

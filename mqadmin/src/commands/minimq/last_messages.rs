@@ -19,7 +19,7 @@ pub(super) async fn newest(
 ) -> Result<Found<Delivery>, Failure> {
     let max_matches =
         check_range(count, &(1..=MAX_LAST)).map_err(|error| error.for_option("--last"))?;
-    // A search begins at the newest message. This one examines as many as it needs for its matches.
+    // The search begins at the newest message, and may examine any number of messages to find its matches.
     let search = Search {
         queues: &readable_queues(cx, topic).await?,
         selection,

@@ -87,15 +87,17 @@ async fn groups_with_lag(cx: &Context, masters: &[String]) -> Outcome {
         ("#Members", "", |group| plain_cell(group.members.len())),
         ("#Lag", "", |group| plain_cell(group.total.messages)),
     ];
-    columns.extend(lag_details(true));
+    let show_in_text = true;
+    columns.extend(lag_details(show_in_text));
     columns.push(("#Topics", "", |group| {
         let topics = group
             .topics
             .keys()
             .filter(|topic| !topic.starts_with(RETRY_PREFIX));
+        let max_chars = 30;
         plain_cell(text::one_line(
             &Vec::from_iter(topics.map(String::as_str)).join(","),
-            30,
+            max_chars,
         ))
     }));
     Ok(Report::default().with_failures(failures).screen_columns(
@@ -116,8 +118,8 @@ const IDLE_COLUMNS: &[Column<GroupLag>] = &[
 
 async fn list_groups(cx: &Context, args: &GroupListArgs) -> Outcome {
     let brokers = args.masters.target.masters_or_all(cx).await?;
-    if let Some(time) = args.idle {
-        let (groups, failures) = lag::idle_groups(cx, &brokers, time).await?;
+    if let Some(min_idle_time) = args.idle {
+        let (groups, failures) = lag::idle_groups(cx, &brokers, min_idle_time).await?;
         return Ok(Report::default()
             .columns(&groups, IDLE_COLUMNS)
             .with_failures(failures));

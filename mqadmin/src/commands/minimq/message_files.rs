@@ -132,15 +132,15 @@ impl MessageSpec {
             format!("no JSON: {error}; a message is one object on one line, as `jq -c '.[]'` makes of a list")
         })?;
         let object = value.as_object().ok_or("not a JSON object")?;
-        let (mut spec, mut body, mut hex) = (Self::default(), None, None);
+        let (mut spec, mut text_body, mut hex_body) = (Self::default(), None, None);
         for (field, value) in object {
             match field.as_str() {
                 // `consume` writes null if there is no tag.
                 _ if value.is_null() => {}
-                "body" => body = Some(string_field(field, value)?.into_bytes()),
+                "body" => text_body = Some(string_field(field, value)?.into_bytes()),
                 "bodyHex" => {
                     let bytes = value.as_str().and_then(minimq_protocol::hex::decode);
-                    hex = Some(bytes.ok_or("bodyHex is not hexadecimal")?);
+                    hex_body = Some(bytes.ok_or("bodyHex is not hexadecimal")?);
                 }
                 "topic" => spec.topic = Some(string_field(field, value)?),
                 "tags" | "tag" => {
@@ -175,7 +175,9 @@ impl MessageSpec {
             spec.delay_level = 0;
             spec.properties.retain(|(name, _)| !is_timer_property(name));
         }
-        spec.body = hex.or(body).ok_or("it has neither body nor bodyHex")?;
+        spec.body = hex_body
+            .or(text_body)
+            .ok_or("it has neither body nor bodyHex")?;
         Ok(spec)
     }
 
@@ -212,10 +214,10 @@ impl MessageSpec {
 
     /// Creates the record that a broker would store, for testing filters.
     pub(crate) fn to_record(&self, topic: &str) -> Result<MessageView, String> {
-        let mut joined = Vec::new();
+        let mut encoded_properties = Vec::new();
         let mut add = |name: &str, value: &str| {
-            joined.extend(name.bytes().chain([NAME_SEPARATOR]));
-            joined.extend(value.bytes().chain([PAIR_SEPARATOR]));
+            encoded_properties.extend(name.bytes().chain([NAME_SEPARATOR]));
+            encoded_properties.extend(value.bytes().chain([PAIR_SEPARATOR]));
         };
         if let Some(tag) = &self.tags {
             add(name::TAGS, tag);
@@ -243,7 +245,7 @@ impl MessageSpec {
             prepared_transaction_offset: 0,
             body_crc: body_crc(&self.body),
             body: &self.body,
-            properties: &joined,
+            properties: &encoded_properties,
             appended_properties: &[],
         };
         let bytes = record.encode().map_err(|error| error.to_string())?;

@@ -83,8 +83,8 @@ const COLUMNS: &[Column<Quota>] = &[
 
 async fn status(cx: &Context, args: &QuotaStatusArgs) -> Outcome {
     let (quotas, failures) = if args.target.broker.is_some() {
-        // The list only labels the brokers. Ignore errors: a broker given by its address must work without a name
-        // server.
+        // `registered` only supplies the brokers' names. Ignore errors: a broker given by its address must work without
+        // a name server.
         let registered = cx.list_brokers(None).await.unwrap_or_default();
         quotas_at(cx, &args.target.members(cx).await?, &registered).await?
     } else {

@@ -159,8 +159,8 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     }
     let now = text::now_ms();
     let until = before.unwrap_or(now).min(now);
-    // The report suggests this retry if a set is unreached. Its time is absolute, so that a later run purges no newer
-    // messages.
+    // The report suggests this command if a set is unreached. The command's time is absolute, so that a later run
+    // purges no newer messages.
     cx.reach.set_retry_command(&format!(
         "topic purge {topic} --before {until}{}",
         args.target.as_option()
@@ -190,26 +190,26 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
             text::count(count, "message")
         )
     });
-    let purged = Vec::from_iter(done.iter().filter(|(_, count)| *count > 0));
+    let purged_brokers = Vec::from_iter(done.iter().filter(|(_, count)| *count > 0));
     let reclaim_estimates = cx
-        .map_concurrently(&purged, |(addr, _)| {
+        .map_concurrently(&purged_brokers, |(addr, _)| {
             estimate_reclaim(cx, addr, newest_purged_ms)
         })
         .await;
-    let space = reclaim_estimates
+    let latest_reclaim = reclaim_estimates
         .into_iter()
         .flatten()
-        .max_by_key(|space| space.expires_ms);
+        .max_by_key(|reclaim| reclaim.expires_ms);
     let json = json!({
         "topic": topic, "before": before, "brokers": Vec::from_iter(counts),
-        "spaceBackAfter": space.as_ref().map(|space| space.expires_ms),
+        "spaceBackAfter": latest_reclaim.as_ref().map(|reclaim| reclaim.expires_ms),
     });
-    let space = space
+    let reclaim_note = latest_reclaim
         .filter(|_| cx.is_on_terminal())
-        .map(|space| space.explanation());
+        .map(|reclaim| reclaim.explanation());
     Ok(Report::new(json)
         .lines(lines)
-        .lines(space)
+        .lines(reclaim_note)
         .with_failures(failures))
 }
 

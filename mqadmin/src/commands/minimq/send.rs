@@ -82,16 +82,16 @@ fn message_source(args: &SendArgs) -> Result<Source, Failure> {
         "--size",
         "--count",
     )?;
-    let mut words = Vec::from_iter(
+    let mut bodies = Vec::from_iter(
         args.body
             .iter()
             .chain(&args.words)
             .map(|word| word.to_string()),
     );
-    if words.is_empty() && args.count.is_some() {
-        words.push(random_text(args.size.unwrap_or(DEFAULT_BODY_SIZE)));
+    if bodies.is_empty() && args.count.is_some() {
+        bodies.push(random_text(args.size.unwrap_or(DEFAULT_BODY_SIZE)));
     }
-    if words.is_empty() {
+    if bodies.is_empty() {
         return Ok(Source::File {
             path: args.file.as_deref().unwrap_or("-").to_owned(),
             framing: args.each,
@@ -109,12 +109,13 @@ fn message_source(args: &SendArgs) -> Result<Source, Failure> {
         ));
     }
     Ok(Source::Arguments {
-        count: args.count.unwrap_or(words.len()),
-        bodies: words,
+        count: args.count.unwrap_or(bodies.len()),
+        bodies,
     })
 }
 
-/// Producers compress large bodies, so a repeated letter would inflate the benchmark's results.
+/// A text of the 94 visible ASCII characters. It is random because producers compress large bodies, so a repeated
+/// letter would inflate the benchmark's results.
 fn random_text(len: usize) -> String {
     let random = RandomState::new();
     String::from_iter((0..len).map(|index| char::from(b'!' + (random.hash_one(index) % 94) as u8)))
@@ -191,11 +192,11 @@ async fn check_delay_level(cx: &Context, level: i32) -> Result<(), Failure> {
     let configs = cx
         .map_concurrently(&brokers, |broker| config(cx, &broker.addr))
         .await;
-    let levels = configs
+    let level_counts = configs
         .iter()
         .flatten()
         .filter_map(|config| Some(config.get("messageDelayLevel")?.split_whitespace().count()));
-    match levels.max() {
+    match level_counts.max() {
         Some(highest) if level as usize > highest => Err(Failure::Usage(format!(
             "--delay is {level}, but the highest level is {highest}: for a length of time, use --after {level}s"
         ))),
@@ -221,7 +222,7 @@ async fn topic_lacks_setting(
         .iter()
         .flatten()
         .filter_map(|table| table.topic_config_table.get(topic))
-        .any(|known| !has_setting(&known.extras))
+        .any(|settings| !has_setting(&settings.extras))
 }
 
 /// Rejects `--dedup-id` for a topic without a deduplication window. Brokers would accept the id, but still store every
@@ -373,7 +374,7 @@ async fn send_all(
     let mut messages = input.spawn_reader();
     let mut summary = SendSummary::default();
     loop {
-        let mut read = Vec::new();
+        let mut read_results = Vec::new();
         // A signal closes the channel. The loop then drains it, and ends when it is empty.
         tokio::select! {
             biased;
@@ -381,13 +382,13 @@ async fn send_all(
                 messages.close();
                 summary.stop_reason = Some(Failure::Declined(INTERRUPTED.to_owned()));
             }
-            count = messages.recv_many(&mut read, MAX_CHUNK_MESSAGES) => if count == 0 {
+            count = messages.recv_many(&mut read_results, MAX_CHUNK_MESSAGES) => if count == 0 {
                 return Ok(summary);
             }
         }
         let mut chunk = Vec::new();
-        for message in read {
-            match message {
+        for result in read_results {
+            match result {
                 Ok(message) => chunk.push(message),
                 Err(failure) => summary.stop_reason = Some(failure),
             }

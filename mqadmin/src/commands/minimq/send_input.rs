@@ -164,6 +164,10 @@ impl Input {
         let topic = &self.topic;
         let from_body =
             move |body: Vec<u8>| Ok((Message::new(topic, body), MessageOrigin::default()));
+        let from_line = move |line: NumberedLine| -> ReadResult {
+            let (_number, body) = line?;
+            from_body(body)
+        };
         Ok(match &self.source {
             Source::Arguments { bodies, count } => Box::new(
                 bodies
@@ -181,7 +185,7 @@ impl Input {
             Source::File {
                 path,
                 framing: Some(Framing::Line),
-            } => Box::new(lines_of(path)?.map(move |line| from_body(line?.1))),
+            } => Box::new(lines_of(path)?.map(from_line)),
             Source::File {
                 path,
                 framing: Some(Framing::Json),
@@ -195,9 +199,7 @@ impl Input {
             Source::File {
                 path,
                 framing: None,
-            } => {
-                Box::new(refuse_multiline_json(lines_of(path)?).map(move |line| from_body(line?.1)))
-            }
+            } => Box::new(refuse_multiline_json(lines_of(path)?).map(from_line)),
         })
     }
 }

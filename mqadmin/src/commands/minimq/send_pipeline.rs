@@ -36,6 +36,7 @@ impl MessageOrigin {
 pub(crate) struct TopicSender<'g> {
     pub(crate) cx: &'g Context,
     pub(crate) producer: &'g Producer,
+    /// If set, all messages go to this queue.
     pub(crate) fixed_queue: Option<MessageQueue>,
     /// The topic's queues. They are looked up only once, so that each source queue keeps the same target queue.
     pub(crate) queues: Option<Vec<MessageQueue>>,
@@ -52,14 +53,14 @@ impl TopicSender<'_> {
         &mut self,
         messages: Vec<(Message, MessageOrigin)>,
     ) -> Result<Vec<Option<Result<SendReceipt, Error>>>, Error> {
-        if let (None, None, Some((first, _))) = (
-            &self.queues,
-            &self.fixed_queue,
-            messages
-                .iter()
-                .find(|(_, origin)| origin.queue_id.is_some()),
-        ) {
-            self.queues = Some(self.producer.queues(first.topic()).await?);
+        let first_exported = messages
+            .iter()
+            .find(|(_, origin)| origin.queue_id.is_some());
+        if self.queues.is_none()
+            && self.fixed_queue.is_none()
+            && let Some((message, _)) = first_exported
+        {
+            self.queues = Some(self.producer.queues(message.topic()).await?);
         }
         // Split the messages into sequences that are sent concurrently: one per target queue, and one for each message
         // that may go to any queue.
@@ -81,7 +82,7 @@ impl TopicSender<'_> {
         );
         let (producer, failed_queues, messages) = (self.producer, &self.failed_queues, &messages);
         let speed = self.speed;
-        let sent = self
+        let sending = self
             .cx
             .map_concurrently(&sequences, |(queue, indexes)| async move {
                 let mut outcomes = Vec::new();
@@ -90,18 +91,15 @@ impl TopicSender<'_> {
                     .iter()
                     .filter(|_| !queue.is_some_and(|queue| failed_queues.contains(queue)))
                 {
-                    let (
-                        message,
-                        MessageOrigin {
-                            id,
-                            born_ms,
-                            queue_id,
-                            ..
-                        },
-                    ) = &messages[index];
+                    let (message, origin) = &messages[index];
                     let start = Instant::now();
                     let outcome = producer
-                        .send_copy(*queue, message.clone(), id.as_deref(), *born_ms)
+                        .send_copy(
+                            *queue,
+                            message.clone(),
+                            origin.id.as_deref(),
+                            origin.born_ms,
+                        )
                         .await;
                     if outcome.is_ok() {
                         speed
@@ -110,7 +108,7 @@ impl TopicSender<'_> {
                     }
                     // Order matters only for exported messages (those with a source queue), so only their failure stops
                     // the queue.
-                    let blocks_queue = outcome.is_err() && queue_id.is_some();
+                    let blocks_queue = outcome.is_err() && origin.queue_id.is_some();
                     outcomes.push((index, outcome));
                     if blocks_queue {
                         return (outcomes, queue.cloned());
@@ -119,7 +117,7 @@ impl TopicSender<'_> {
                 (outcomes, None)
             });
         let mut results: Vec<_> = messages.iter().map(|_| None).collect();
-        for (outcomes, failed_queue) in sent.await {
+        for (outcomes, failed_queue) in sending.await {
             self.failed_queues.extend(failed_queue);
             for (index, outcome) in outcomes {
                 results[index] = Some(outcome);

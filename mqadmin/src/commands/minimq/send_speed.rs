@@ -37,19 +37,19 @@ impl SendSpeed {
     }
 
     pub(super) fn add_to(&self, report: Report, elapsed: Duration) -> Report {
-        let [rate, bytes] =
+        let [rate, byte_rate] =
             [self.count, self.bytes].map(|total| (total as f64 / elapsed.as_secs_f64()) as u64);
         let [p50, p99, max] = [50, 99, 100].map(|percent| self.percentile_ms(percent));
         let json = json!({
             "messagesPerSecond": rate,
-            "bytesPerSecond": bytes,
+            "bytesPerSecond": byte_rate,
             "p50Ms": p50,
             "p99Ms": p99,
             "maxMs": max,
         });
         report.with_field("speed", json).line(format!(
             "{rate} messages/s, {}/s; latency p50 {p50:.2} ms, p99 {p99:.2} ms, max {max:.2} ms",
-            text::size(bytes)
+            text::size(byte_rate)
         ))
     }
 }

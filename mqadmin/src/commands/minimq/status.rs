@@ -105,11 +105,11 @@ pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
     }),
 ];
 
-/// The last column is the replication lag.
+/// Omits the last column, the replication lag, if there are no slaves. Plain mode also omits the dispatch lag.
 fn broker_columns(brokers: &[BrokerState]) -> Vec<Column<BrokerState>> {
     let has_slaves = brokers.iter().any(|broker| broker.address.id != 0);
     let mut columns = BROKER_COLUMNS[..BROKER_COLUMNS.len() - usize::from(!has_slaves)].to_vec();
-    columns.retain(|(_, name, _)| !dialect::is_plain_mode() || *name != "dispatchBehindBytes");
+    columns.retain(|(_, key, _)| !dialect::is_plain_mode() || *key != "dispatchBehindBytes");
     columns
 }
 
@@ -339,13 +339,13 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
 async fn top_screen(cx: &Context, args: &TopArgs) -> Outcome {
     let brokers = broker_states(cx).await?;
     let (groups, failures) = most_lagging_groups(cx, args.count).await?;
-    let sum = |key: &str| -> f64 {
+    let total_rate = |key: &str| -> f64 {
         let tables = brokers
             .iter()
             .filter_map(|broker| broker.stats.as_ref().ok());
         tables.map(|table| first_rate(table, key)).sum()
     };
-    let (incoming, outgoing) = (sum("putTps"), sum("getTransferedTps"));
+    let (incoming, outgoing) = (total_rate("putTps"), total_rate("getTransferedTps"));
     let total_lag: i64 = groups.iter().map(|group| group.lag_messages).sum();
     let lag_label = if dialect::is_plain_mode() {
         "lag"

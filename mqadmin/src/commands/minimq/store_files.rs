@@ -142,6 +142,7 @@ fn verify(store: &Store) -> Outcome {
     bar.finish_and_clear();
     let end = report.log.end.get();
     let journal_findings = journal.findings(report.log_min.get());
+    // The start findings are those that keep a broker from starting: unusable small files, and gaps in the journal.
     let obstacles = obstacles_to_start(&reader).into_iter();
     let mut start_findings = Vec::from_iter(obstacles.map(|error| format!("no start: {error}")));
     start_findings.extend_from_slice(&journal_findings);
@@ -154,7 +155,7 @@ fn verify(store: &Store) -> Outcome {
         .chain(listed_start_findings())
         .collect();
     // Some findings are normal after a crash, or in a copy of a running store, and a broker repairs them at startup.
-    // Those do not count as damage. The list of damage may be truncated, but its total is complete.
+    // Those do not count as damage. `damage` may be truncated, but `damage_total` counts everything.
     let (damage, damage_total) = report.findings.damage();
     let damage: Vec<String> = damage
         .iter()
@@ -225,7 +226,8 @@ fn verify(store: &Store) -> Outcome {
 fn with_summary(out: Report, report: &VerifyReport) -> Report {
     let end = report.log.end.get();
     let length = u64::try_from(end - report.log_min.get()).unwrap_or(0);
-    let matching = |count| text::count_as(count, "entry that matches", "entries that match");
+    let matching_entries =
+        |count| text::count_as(count, "entry that matches", "entries that match");
     out.line(format!(
         "log:    {} in {} from {} to {end}; the last stop was {}",
         text::count(report.log.records, "record"),
@@ -236,14 +238,14 @@ fn with_summary(out: Report, report: &VerifyReport) -> Report {
     .line(format!(
         "queues: {} with {}, {} to be made again at the next start, {} left over",
         report.queues.queues,
-        matching(report.queues.matched),
+        matching_entries(report.queues.matched),
         report.queues.behind,
         report.queues.superseded
     ))
     .line(format!(
         "index:  {} with {}, {} to be made again at the next start",
         text::count(report.index.files, "file"),
-        matching(report.index.matched),
+        matching_entries(report.index.matched),
         report.index.behind
     ))
 }

@@ -110,7 +110,8 @@ fn check_queue_count(topic: &str, count: usize) -> Result<(), Failure> {
 }
 
 fn message_report(message: &Delivery) -> Report {
-    let line = message_line(message, true);
+    let with_body = true;
+    let line = message_line(message, with_body);
     let report = Report::new(message_json(message));
     if message.attempts() > 0 {
         report.coloured_line(Colour::Yellow, line)
@@ -124,7 +125,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     let max_messages = args.max;
     let selection = Selection::new(&Period::default(), &args.content)?;
     let expression = selection.broker_filter();
-    let mut filter = match args.wasm.as_deref() {
+    let mut wasm_filter = match args.wasm.as_deref() {
         Some(path) => Some(LocalFilter::compile(
             path,
             &read_module(path)?,
@@ -147,6 +148,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
             warn(&format!("mqadmin tail: {error}"));
         }
         (batch, rewind) = (found.matches, 0);
+        // The search returns the newest match first.
         batch.reverse();
     }
     let mut pulls = FuturesUnordered::new();
@@ -168,7 +170,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
             warn(&format!("mqadmin tail: {warning}"));
         }
         for message in batch {
-            if let Some(filter) = &mut filter {
+            if let Some(filter) = &mut wasm_filter {
                 match filter.keeps(message.record()) {
                     Ok(true) => {}
                     Ok(false) => continue,

@@ -160,6 +160,7 @@ pub(crate) async fn recall(cx: &Context, args: &TimerRecallArgs) -> Outcome {
             Err(failure) => failures.push(failure),
         }
     }
+    // If nothing was recalled, the command fails with the last failure.
     if let Some(failure) = failures.pop_if(|_| recalled.is_empty()) {
         return Err(failure);
     }

@@ -17,14 +17,14 @@ pub(crate) struct LogLine {
     pub(super) text: String,
 }
 
-/// A `--where` expression has only a hash and a size.
+/// Describes a tested filter. For a `--where` expression, only `hash` and `size` are set.
 #[derive(Default)]
 pub(crate) struct Summary {
     /// SHA-256 in hexadecimal.
     pub(super) hash: String,
     /// The size in bytes of the module in binary format, or of the expression.
     pub(super) size: usize,
-    /// How many lines the filter has logged beyond the limit.
+    /// How many of the filter's log lines were not kept, because it has logged too many.
     pub(super) omitted_log_lines: u64,
     pub(super) unread_parameters: Vec<String>,
 }

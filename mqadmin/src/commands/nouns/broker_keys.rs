@@ -39,7 +39,7 @@ pub(super) async fn describe(
     listing: KeyListing,
 ) -> Result<(Report, Option<BTreeMap<String, String>>), Failure> {
     let brokers = target.members(cx).await?;
-    let (configs, _) = cx
+    let (configs, _failures) = cx
         .fan_out(&brokers, |addr| cx.admin.broker_config(addr))
         .await?;
     let [(addr, text)] = &configs[..] else {
@@ -216,10 +216,10 @@ async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> O
         update_config(cx, &args).await
     });
     let mut report = report.await?;
-    for (addr, answer) in brokers.iter().zip(
-        cx.map_concurrently(&brokers, |addr| key_origins(&cx.admin, addr))
-            .await,
-    ) {
+    let answers = cx
+        .map_concurrently(&brokers, |addr| key_origins(&cx.admin, addr))
+        .await;
+    for (addr, answer) in brokers.iter().zip(answers) {
         for (key, origin) in answer
             .ok()
             .flatten()
@@ -244,24 +244,30 @@ async fn change_keys<'k, V>(
 ) -> Outcome {
     let mut report = Report::new(json!({}));
     for (index, (key, value)) in changes.enumerate() {
-        let read = async |cx: &Context| settings_of(cx, target).await;
-        report =
-            match with_value_diff(cx, std::slice::from_ref(key), read, change(key, value)).await {
-                Ok(done) => report.section(key, done),
-                // If the first key fails, nothing has changed yet, so the whole command fails. The failure of a later
-                // key is reported beside the changes already made.
-                Err(failure) if index == 0 => return Err(failure),
-                Err(failure) => {
-                    report.with_failure(format!("{key} is not changed: {}", failure.describe()))
-                }
-            };
+        let read_settings = async |cx: &Context| settings_of(cx, target).await;
+        report = match with_value_diff(
+            cx,
+            std::slice::from_ref(key),
+            read_settings,
+            change(key, value),
+        )
+        .await
+        {
+            Ok(done) => report.section(key, done),
+            // If the first key fails, nothing has changed yet, so the whole command fails. The failure of a later
+            // key is reported beside the changes already made.
+            Err(failure) if index == 0 => return Err(failure),
+            Err(failure) => {
+                report.with_failure(format!("{key} is not changed: {}", failure.describe()))
+            }
+        };
     }
     Ok(report)
 }
 
 async fn settings_of(cx: &Context, target: &Target) -> Result<Vec<Settings>, Failure> {
     let members = target.members(cx).await?;
-    let (configs, _) = cx
+    let (configs, _failures) = cx
         .fan_out(&members, |addr| cx.admin.broker_config(addr))
         .await?;
     let settings = |text: &str| {

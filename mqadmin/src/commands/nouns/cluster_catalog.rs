@@ -96,12 +96,12 @@ async fn init(cx: &Context, args: &InitArgs) -> Outcome {
         }
         Origin::Existing => format!("the catalog of {cluster} already exists"),
     };
-    let joined = (!outcome.joined.is_empty() && !cx.dry_run)
+    let joined_line = (!outcome.joined.is_empty() && !cx.dry_run)
         .then(|| format!("joined: {}", outcome.joined.join(", ")));
     Ok(
         merge_report(cx, &outcome.version, &outcome.differences, &outcome.joined)
             .line(result)
-            .lines(joined)
+            .lines(joined_line)
             .with_failures(outcome.failures),
     )
 }
@@ -226,22 +226,22 @@ async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
         format!("the name servers have lost the latest changes of {cluster}: `mqadmin cluster init` rebuilds the \
                  catalog")
     }));
-    let lags = BTreeMap::from_iter(
+    let standby_lags_ms = BTreeMap::from_iter(
         sets.iter()
             .filter_map(|set| Some((&set.name, set.report.as_ref().ok()?.standby_lag_ms?))),
     );
     let report = report
-        .lines(lags.iter().map(|(set, ms)| {
+        .lines(standby_lags_ms.iter().map(|(set, ms)| {
             format!(
                 "the standby of {set} is {:.1} s behind",
                 *ms as f64 / 1000.0
             )
         }))
-        .with_field("standbyLagMillis", json!(lags));
+        .with_field("standbyLagMillis", json!(standby_lags_ms));
     Ok(report.section("sets", Report::default().columns(&sets, SET_COLUMNS)))
 }
 
-/// Does what `mqadmin cluster init` does, and returns its warnings. They name the sets that need
+/// Does what `mqadmin cluster init` does, and returns its warnings, which name the sets that need
 /// `mqadmin cluster join`.
 ///
 /// # Errors
@@ -270,8 +270,8 @@ pub async fn join_catalog(
 ) -> Result<Vec<String>, String> {
     let cx = Context::without_options(name_servers, tls, account).await?;
     let prefer = [set.to_owned()];
-    let joined = async { read_candidate(&cx, set).await?.join(&cx, &prefer).await };
-    let joined = joined.await.map_err(|failure| failure.describe())?;
+    let joining = async { read_candidate(&cx, set).await?.join(&cx, &prefer).await };
+    let joined = joining.await.map_err(|failure| failure.describe())?;
     let mut warnings = cx.reach.take_warnings();
     warnings.extend(joined.differences.iter().map(Difference::to_string));
     Ok(warnings)

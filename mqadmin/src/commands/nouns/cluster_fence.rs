@@ -45,7 +45,7 @@ async fn fence(cx: &Context, args: &FenceArgs) -> Outcome {
     if !args.wait {
         return outcome;
     }
-    let mut printed = String::new();
+    let mut last_printed = String::new();
     loop {
         let why = match &outcome {
             Ok(report) if report.failures().is_empty() => break,
@@ -53,9 +53,9 @@ async fn fence(cx: &Context, args: &FenceArgs) -> Outcome {
             Ok(report) => report.failures().join("; "),
             Err(failure) => failure.describe(),
         };
-        if why != printed {
+        if why != last_printed {
             warn(&format!("waiting: {why}"));
-            printed = why;
+            last_printed = why;
         }
         tokio::time::sleep(RETRY_AFTER).await;
         outcome = attempt(&cx.reconnect().await?, args).await;
@@ -77,8 +77,8 @@ async fn attempt(cx: &Context, args: &FenceArgs) -> Result<Report, Failure> {
     if cx.dry_run {
         return Ok(report.line(format!("{site} would be {state}")));
     }
-    // Waits for the sets to apply the change.
+    // `sets_behind_fence` waits for the sets to apply the change, and reports those that have not.
     let failures = sets_behind_fence(cx, &cluster, &version).await?;
-    let result = failures.is_empty().then(|| format!("{site} is {state}"));
-    Ok(report.lines(result).with_failures(failures))
+    let success_line = failures.is_empty().then(|| format!("{site} is {state}"));
+    Ok(report.lines(success_line).with_failures(failures))
 }

@@ -46,7 +46,8 @@ async fn describe(cx: &Context, DescribeArgs { name }: &DescribeArgs) -> Outcome
     let (mut versions, mut attachments) = (versions(&deployed), attachments(&deployed));
     versions.retain(|row| row.version.name == *name);
     attachments.retain(|row| row.totals.attachment.name == *name);
-    if versions.is_empty() && deployed.missed.is_empty() {
+    let all_brokers_answered = deployed.missed.is_empty();
+    if versions.is_empty() && all_brokers_answered {
         return Err(Failure::NotFound(format!(
             "there is no filter {name}; `mqadmin filter versions` shows the filters"
         )));

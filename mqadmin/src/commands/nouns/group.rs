@@ -307,7 +307,8 @@ fn topics_section(cx: &Context, group: &GroupLag) -> Report {
         ("#Topic", "topic", |(topic, _)| plain_cell(topic.as_str())),
         ("#Lag", "lag", |(_, lag)| plain_cell(lag.messages)),
     ];
-    columns.extend(lag_details(true));
+    let show_in_text = true;
+    columns.extend(lag_details(show_in_text));
     let table = Report::default().columns(&rows, &columns);
     if cx.is_on_terminal() && !rows.is_empty() {
         table
@@ -396,18 +397,19 @@ fn seek_summary(
             Vec::from_iter(resets.iter().map(|reset| (&reset.queue, reset.new_offset)))
         }
     };
-    let lags = offsets.iter().try_fold((0, 0), |(old, new), (queue, to)| {
+    let total_lags = offsets.iter().try_fold((0, 0), |(old, new), (queue, to)| {
         let previous = before.offset_table.get(*queue)?;
         let lag_at = |offset: i64| (previous.broker_offset - offset).max(0);
         Some((old + lag_at(previous.consumer_offset), new + lag_at(*to)))
     });
-    let lags = lags.map(|(old, new)| format!(" Its lag there goes from {old} to {new}."));
+    let lag_sentence =
+        total_lags.map(|(old, new)| format!(" Its lag there goes from {old} to {new}."));
     format!(
         "Group {} is moved to {} in {} of topic {topic}.{}",
         args.group,
         args.to.text,
         text::count(offsets.len(), "queue"),
-        lags.unwrap_or_default()
+        lag_sentence.unwrap_or_default()
     )
 }
 

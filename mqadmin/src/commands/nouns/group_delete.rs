@@ -62,7 +62,8 @@ async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
         report = match result {
             Ok(done) => {
                 // A warning means that the group was not found.
-                deleted.extend(done.warning.is_none().then_some(group));
+                let was_found = done.warning.is_none();
+                deleted.extend(was_found.then_some(group));
                 report
                     .with_warnings(done.warning)
                     .with_failures(done.failures)

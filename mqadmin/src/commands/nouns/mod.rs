@@ -103,7 +103,8 @@ fn optional_cluster(option: Arg) -> Arg {
     option.help("The cluster; needed only if there are several")
 }
 
-/// Assembles the output of a `describe` verb.
+/// Assembles the output of a `describe` verb. A terminal gets the summary first and the settings last. Other output has
+/// no summary, and begins with the settings.
 fn describe_report(
     cx: &Context,
     json: Value,

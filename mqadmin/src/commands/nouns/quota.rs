@@ -105,7 +105,10 @@ async fn change_quotas(cx: &Context, owner: &Owner, changes: Changes) -> Outcome
     }
     match kind {
         OwnerKind::Topic => topic::change(cx, name, changes, target).await,
-        OwnerKind::Group => group::change(cx, name, changes, target, "changed").await,
+        OwnerKind::Group => {
+            let result_verb = "changed";
+            group::change(cx, name, changes, target, result_verb).await
+        }
         OwnerKind::User => change_account(cx, name, &changes, target).await,
     }
 }

@@ -67,12 +67,12 @@ struct GrantArgs {
     source_ip: Option<List>,
 }
 
-/// Yields nothing for an unknown name.
+/// Yields the action of this name, every action for `All`, and nothing for an unknown name.
 fn expand_action(name: &str) -> impl Iterator<Item = &'static str> {
     let is_match = move |known: &&str| {
         [*known, ALL]
             .iter()
-            .any(|known| known.eq_ignore_ascii_case(name.trim()))
+            .any(|accepted| accepted.eq_ignore_ascii_case(name.trim()))
     };
     Actions::ALL.names().filter(is_match)
 }
@@ -126,7 +126,7 @@ impl RightArgs {
         entry.decision.eq_ignore_ascii_case(self.decision())
     }
 
-    fn rule(&self, resources: &str) -> String {
+    fn rule_text(&self, resources: &str) -> String {
         format!(
             "{} {} on {resources}",
             self.decision(),
@@ -152,7 +152,7 @@ impl RightArgs {
     async fn edit_entries(
         &self,
         cx: &Context,
-        result_text: &str,
+        past_tense_verb: &str,
         edit: impl Fn(&str, &mut Vec<PolicyEntryInfo>),
     ) -> Outcome {
         let target = self.target.or_only_cluster(cx).await?;
@@ -160,26 +160,28 @@ impl RightArgs {
         let brokers = cx.list_brokers(None).await.unwrap_or_default();
         let change = async |addr: &str| {
             // Read from the master: a lagging slave's entries could bring back a revoked right.
-            let present = self
+            let current_entries = self
                 .fetch_entries(cx, master_of(&brokers, addr).unwrap_or(addr))
                 .await?;
-            let (mut kept, mut emptied) = (Vec::new(), Vec::new());
+            let (mut kept_entries, mut emptied_resources) = (Vec::new(), Vec::new());
             for resource in self.resources() {
-                let mut entries = Vec::from_iter(entries_for_resource(&present, resource).cloned());
+                let mut entries =
+                    Vec::from_iter(entries_for_resource(&current_entries, resource).cloned());
                 edit(resource, &mut entries);
                 entries.retain(|entry| !entry.actions.is_empty());
                 if entries.is_empty() {
-                    emptied.push(resource);
+                    emptied_resources.push(resource);
                 }
-                kept.append(&mut entries);
+                kept_entries.append(&mut entries);
             }
-            self.write_entries(cx, addr, kept, &emptied).await
+            self.write_entries(cx, addr, kept_entries, &emptied_resources)
+                .await
         };
-        let report = change_everywhere(cx, &target, result_text, change).await?;
-        let rule = self.rule(&Vec::from_iter(self.resources()).join(", "));
+        let report = change_everywhere(cx, &target, past_tense_verb, change).await?;
+        let rule = self.rule_text(&Vec::from_iter(self.resources()).join(", "));
         Ok(report
             .without_text()
-            .line(format!("user {}: {result_text} {rule}", self.user)))
+            .line(format!("user {}: {past_tense_verb} {rule}", self.user)))
     }
 
     async fn write_entries(
@@ -187,7 +189,7 @@ impl RightArgs {
         cx: &Context,
         addr: &str,
         entries: Vec<PolicyEntryInfo>,
-        emptied: &[&str],
+        emptied_resources: &[&str],
     ) -> Result<(), Error> {
         let mut acl = AclInfo::default();
         acl.subject = self.subject();
@@ -198,7 +200,7 @@ impl RightArgs {
             acl.policies.push(policy);
             cx.admin.update_acl(addr, &acl).await?;
         }
-        for resource in emptied {
+        for resource in emptied_resources {
             cx.admin
                 .delete_acl_entry(addr, &acl.subject, POLICY_TYPE, resource)
                 .await?;
@@ -283,7 +285,7 @@ async fn revoke(cx: &Context, right: &RightArgs) -> Outcome {
     for resource in right.resources() {
         let what = format!(
             "an entry `{}` of user {} (see `mqadmin user describe`)",
-            right.rule(resource),
+            right.rule_text(resource),
             right.user
         );
         let exists = async |addr: &str| {

@@ -104,11 +104,11 @@ fn parse_remains_kinds(text: &str) -> Result<BTreeSet<RemainsKind>, WrongValue> 
         return Ok(RemainsKind::ALL.iter().copied().collect());
     }
     let known = Vec::from_iter(RemainsKind::ALL.iter().map(|kind| kind.as_str())).join(",");
-    let kind = |name: &str| {
+    let parse_kind = |name: &str| {
         RemainsKind::from_name(name.trim())
             .ok_or_else(|| WrongValue::new(name, format!("all, or some of {known}")))
     };
-    text.split(',').map(kind).collect()
+    text.split(',').map(parse_kind).collect()
 }
 
 async fn resize(cx: &Context, args: &ResizeArgs) -> Outcome {

@@ -197,14 +197,15 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
         begin_ms: range.begin_ms.unwrap_or(0),
         end_ms: range.end_ms.unwrap_or(i64::MAX),
     };
+    let is_by_id = args.id.is_some();
     let addrs = Target::default()
         .brokers_with_topic(cx, lookup.topic)
         .await?;
     let route = cx.admin.topic_route(lookup.topic).await?;
     let (answers, failures) = cx
         .fan_out(&addrs, async |addr| {
-            let mut found = cx.admin.query_at(addr, lookup, args.id.is_some()).await?;
-            if found.is_empty() && args.id.is_some() {
+            let mut found = cx.admin.query_at(addr, lookup, is_by_id).await?;
+            if found.is_empty() && is_by_id {
                 found.extend(find_by_offset_id(cx, addr, lookup).await);
             }
             Ok(found)
@@ -215,7 +216,7 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
         .any(|(_, found)| found.len() >= MAX_LOOKUP_RESULTS);
     let mut found = Vec::new();
     for (addr, messages) in &answers {
-        let set = route.each_broker().find(|(_, known)| known == addr);
+        let set = route.each_broker().find(|(_, set_addr)| set_addr == addr);
         found.extend(
             messages
                 .iter()
@@ -232,8 +233,9 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
     let (mut messages, mut lines) = (Vec::new(), Vec::new());
     for (set, message) in &found {
         let mut value = record_json(message.record(), set, message.body());
-        lines.push(Charset::Utf8.line_with_broker(set, message, true));
-        if args.id.is_some() {
+        let with_body = true;
+        lines.push(Charset::Utf8.line_with_broker(set, message, with_body));
+        if is_by_id {
             match tracks(cx, message).await {
                 Ok(tracks) => {
                     lines.extend(track_lines(cx, message, &tracks).await);
@@ -282,7 +284,8 @@ async fn track_lines(cx: &Context, message: &Delivery, tracks: &[Track]) -> Vec<
     lines.collect()
 }
 
-/// The address inside the offset id is ignored, because it may be outdated after a failover.
+/// Treats `lookup.key` as an offset id, and reads that message at `addr`. The address inside the id may be outdated
+/// after a failover, so the request does not go there.
 async fn find_by_offset_id(
     cx: &Context,
     addr: &str,

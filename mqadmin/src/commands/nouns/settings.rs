@@ -25,6 +25,7 @@ pub(super) const RESERVE_TIME: &str = "reserve.time";
 /// Suffixes of the keys whose values are durations, each with the unit that brokers expect.
 const TIME_UNITS: &[(&str, Duration)] = &[
     ("Millis", Duration::from_millis(1)),
+    // RocketMQ spells some keys this way.
     ("Mills", Duration::from_millis(1)),
     ("Ms", Duration::from_millis(1)),
     ("dedup.window", Duration::from_secs(1)),
@@ -116,7 +117,7 @@ impl Changes {
             ))),
             Some(Some(text)) => parse(&text)
                 .map(Some)
-                .map_err(|wrong| Failure::Usage(format!("{key} {wrong}"))),
+                .map_err(|error| Failure::Usage(format!("{key} {error}"))),
         }
     }
 
@@ -214,8 +215,11 @@ pub(super) async fn current_settings(
     if let Some(topic) = topic_in_catalog(cx, kind, name, target).await? {
         // The name servers store whether a topic is ordered, so add their settings to those of each set.
         let order = kind.settings_at_name_servers(cx, name).await?;
-        let with_order = |copy| of_topic(copy).into_iter().chain(order.clone()).collect();
-        return Ok(topic.sets().map(|(_, copy)| copy.map(with_order)).collect());
+        let with_order = |config| of_topic(config).into_iter().chain(order.clone()).collect();
+        return Ok(topic
+            .sets()
+            .map(|(_, config)| config.map(with_order))
+            .collect());
     }
     let masters = target.masters(cx).await?;
     let found = kind.settings(cx, name, &masters).await?.sets;

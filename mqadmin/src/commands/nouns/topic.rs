@@ -148,7 +148,8 @@ impl TopicArgs {
 }
 
 async fn create(cx: &Context, args: &TopicArgs) -> Outcome {
-    let changes = args.changes(&[])?;
+    let unset: &[String] = &[];
+    let changes = args.changes(unset)?;
     let target = args.target.or_only_cluster(cx).await?;
     let result_text = changes
         .check_create_and_describe(cx, Kind::Topic, &args.name, &target)
@@ -172,11 +173,12 @@ pub(super) async fn change(cx: &Context, name: &str, changes: Changes, target: &
         only_existing: true,
         ..TopicUpdate::default()
     };
-    let read = async |cx: &Context| settings::read_existing(cx, Kind::Topic, name, &target).await;
+    let read_settings =
+        async |cx: &Context| settings::read_existing(cx, Kind::Topic, name, &target).await;
     with_value_diff(
         cx,
         &changes.keys(),
-        read,
+        read_settings,
         apply_changes(cx, update, changes, &target, "changed"),
     )
     .await
@@ -214,14 +216,15 @@ async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
     let cluster = cluster_or_only(cx, args.cluster.as_deref()).await?;
     let done = delete_topic(cx, &args.topic, &cluster).await?;
     // The only warning of a deletion is that the topic was not found.
-    let result_text = if done.warning.is_some() {
+    let was_not_found = done.warning.is_some();
+    let result_text = if was_not_found {
         "does not exist"
     } else {
         "deleted"
     };
     Ok(
         settings::result_report(Kind::Topic, &args.topic, result_text, &done.brokers)
-            .found_nothing(done.warning.is_some())
+            .found_nothing(was_not_found)
             .with_warnings(done.warning)
             .with_failures(done.failures),
     )

@@ -88,10 +88,10 @@ async fn alter(cx: &Context, mut args: UpdateUserArgs) -> Outcome {
     );
     let read_user_settings = async |cx: &Context| {
         let brokers = args.target.settings_sources(cx, Needs::Master).await?;
-        let (users, _) = cx
+        let (answers, _failures) = cx
             .fan_out(&brokers, |addr| cx.admin.user(addr, &args.username))
             .await?;
-        let users = users.into_iter().filter_map(|(_, user)| user);
+        let users = answers.into_iter().filter_map(|(_addr, user)| user);
         Ok(Vec::from_iter(users.map(|user| user_settings(&user))))
     };
     let report = with_value_diff(

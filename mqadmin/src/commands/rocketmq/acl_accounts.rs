@@ -160,8 +160,12 @@ async fn brokers_to_change(
         )],
     };
     // A broker that has registered meanwhile is in neither `brokers` nor `warnings`, so list the members again.
-    let late = target.members(cx).await?.into_iter();
-    warnings.extend(late.filter(|addr| !brokers.contains(addr)).map(not_reached));
+    let members_now = target.members(cx).await?.into_iter();
+    warnings.extend(
+        members_now
+            .filter(|addr| !brokers.contains(addr))
+            .map(not_reached),
+    );
     Ok((brokers, warnings))
 }
 

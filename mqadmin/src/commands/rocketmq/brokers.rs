@@ -65,7 +65,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         example: "wipeWritePerm -b broker-a",
         confirmation: Some("keeps producers away from the broker"),
         run: &Run::of(async |cx, args: &WritePermArgs| {
-            change_write_permission(cx, args, false).await
+            let is_writable = false;
+            change_write_permission(cx, args, is_writable).await
         }),
     },
     CommandSpec {
@@ -74,7 +75,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         example: "addWritePerm -b broker-a",
         confirmation: None,
         run: &Run::of(async |cx, args: &WritePermArgs| {
-            change_write_permission(cx, args, true).await
+            let is_writable = true;
+            change_write_permission(cx, args, is_writable).await
         }),
     },
 ];
@@ -135,16 +137,16 @@ fn rate_cell(broker: &BrokerState, key: &str, pool: &str) -> Cell {
         .stats
         .as_ref()
         .map_or(0.0, |table| first_rate(table, key));
-    let queue = |what: &str| broker.number(&format!("{pool}ThreadPoolQueue{what}"));
-    let (size, wait) = (queue("Size"), queue("HeadWaitTimeMills"));
+    let queue_stat = |what: &str| broker.number(&format!("{pool}ThreadPoolQueue{what}"));
+    let (size, wait) = (queue_stat("Size"), queue_stat("HeadWaitTimeMills"));
     formatted_cell(rate, format!("{rate:.2}({size},{wait}ms)"))
 }
 
 /// The number of messages stored (`kind` is `Put`) or read (`Get`) between two times. `from` and `to` are suffixes of
 /// the broker's statistics keys, as in `msgPutTotalTodayMorning`.
 fn total_cell(broker: &BrokerState, kind: &str, from: &str, to: &str) -> Cell {
-    let at = |when: &str| broker.number(&format!("msg{kind}Total{when}"));
-    plain_cell(at(to) - at(from))
+    let total_at = |when: &str| broker.number(&format!("msg{kind}Total{when}"));
+    plain_cell(total_at(to) - total_at(from))
 }
 
 /// The table of a set's members in `broker describe`. Plain mode omits the lag of the consume queues
@@ -319,12 +321,12 @@ fn title(addr: &str, cluster_members: &[BrokerAddress]) -> String {
     if this_broker.id == 0 {
         return format!("Master: {addr}");
     }
-    let master = |address: &&BrokerAddress| {
+    let is_its_master = |address: &&BrokerAddress| {
         address.broker_name == this_broker.broker_name && address.id == 0
     };
     let master = cluster_members
         .iter()
-        .find(master)
+        .find(is_its_master)
         .map_or("none", |address| &address.addr);
     format!("My Master: {master}=====Slave: {addr}")
 }
@@ -360,7 +362,8 @@ pub(crate) async fn update_config(cx: &Context, args: &UpdateBrokerConfigArgs) -
         .is_some_and(|broker| broker.contains(':'));
     // A new retention time also goes to the slaves, because a failover would otherwise undo it. But a broker that is
     // given by its address is changed alone.
-    let members = if args.update_all_broker || is_retention_time && !is_given_by_address {
+    let updates_slaves = args.update_all_broker || is_retention_time && !is_given_by_address;
+    let members = if updates_slaves {
         cx.list_brokers(None).await?
     } else {
         Vec::new()
@@ -432,16 +435,16 @@ async fn resolve_set_name(cx: &Context, broker: &str) -> Result<String, Failure>
     })
 }
 
-async fn change_write_permission(cx: &Context, args: &WritePermArgs, add: bool) -> Outcome {
+async fn change_write_permission(cx: &Context, args: &WritePermArgs, is_writable: bool) -> Outcome {
     let broker = &resolve_set_name(cx, &args.broker).await?;
     if let Ok(addr) = cx.broker_addr(broker).await {
-        warn_if_permission_moves_keys(cx, &[addr], add).await;
+        warn_if_permission_moves_keys(cx, &[addr], is_writable).await;
     }
-    let verb = if add { "add" } else { "wipe" };
+    let verb = if is_writable { "add" } else { "wipe" };
     let servers = cx.admin.name_servers();
     let (answers, failures) = cx
         .fan_out(&servers, |server| async move {
-            if add {
+            if is_writable {
                 cx.admin.add_write_permission(server, broker).await
             } else {
                 cx.admin.wipe_write_permission(server, broker).await
@@ -452,7 +455,7 @@ async fn change_write_permission(cx: &Context, args: &WritePermArgs, add: bool) 
         // No topic was changed, perhaps because the name is mistyped. Fail if there is no such broker.
         cx.broker_addr(broker).await?;
     }
-    if !add {
+    if !is_writable {
         cx.reach.warn(format!(
         "this does not last: producers return when a topic of {broker} changes, its master changes or restarts, or a \
          name server restarts. `mqadmin broker drain {broker}` lasts"
@@ -479,13 +482,13 @@ mod tests {
 
     #[test]
     fn settings_of_a_cluster_say_who_is_master_and_whose_slave() {
-        let place = |id, addr: &str| BrokerAddress {
+        let member = |id, addr: &str| BrokerAddress {
             cluster: "C".to_owned(),
             broker_name: "broker-a".to_owned(),
             id,
             addr: addr.to_owned(),
         };
-        let addresses = [place(0, "a:1"), place(1, "a:2")];
+        let addresses = [member(0, "a:1"), member(1, "a:2")];
         assert_eq!(title("a:1", &addresses), "Master: a:1");
         assert_eq!(title("a:2", &addresses), "My Master: a:1=====Slave: a:2");
         assert_eq!(title("a:1", &[]), "a:1");

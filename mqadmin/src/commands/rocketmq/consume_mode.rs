@@ -71,11 +71,8 @@ pub(crate) async fn set_mode_at(
 ) -> Outcome {
     let (topic, group, mode) = (&args.topic, &args.group, args.mode);
     let share_count = args.pop_share_queue_num;
-    refuse_without(
-        mode == Mode::Pull && share_count != 0,
-        "--popShareQueueNum",
-        "--mode POP",
-    )?;
+    let shares_without_pop = mode == Mode::Pull && share_count != 0;
+    refuse_without(shares_without_pop, "--popShareQueueNum", "--mode POP")?;
     let (mode, share) = match mode {
         Mode::Pop => ("POP", Some(share_count.max(0))),
         Mode::Pull => ("PULL", None),

@@ -150,7 +150,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
     let slave_or_set = &*resolve_slave_or_set(cx, args).await?;
-    let users = UsersOfSet::read(cx, slave_or_set).await;
+    let users_before = UsersOfSet::read(cx, slave_or_set).await;
     // Name servers that hold no elections have no leader. That is an error only with `--controllerAddress`.
     let leader = match leader(cx, args.controllers.as_deref()).await {
         Err(failure) if args.controllers.is_some() => return Err(failure),
@@ -158,7 +158,7 @@ pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
     };
     // The leader elects the master of any set that it knows. It also chooses the slave if the user has named none.
     if let Some(leader) = leader {
-        let sets = cx
+        let all_sets = cx
             .admin
             .in_sync_sets(&leader, &[])
             .await?
@@ -169,21 +169,21 @@ pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
                 .find(|member| member.broker_address == slave_or_set)
                 .map(|member| member.broker_id)
         };
-        let found = sets
+        let sets_with_candidate_id = all_sets
             .iter()
             .map(|(name, set)| (name, candidate_id_in(set), set));
-        if let Some((name, id, before)) = found
+        if let Some((name, id, before)) = sets_with_candidate_id
             .into_iter()
             .find(|(name, id, _)| *name == slave_or_set || id.is_some())
         {
             cx.admin.elect_member(&leader, name, id, args.force).await?;
             if cx.dry_run {
-                return Ok(Report::default().with_warnings(users.warning(slave_or_set)));
+                return Ok(Report::default().with_warnings(users_before.warning(slave_or_set)));
             }
             let by_force = id.is_some() && args.force;
             let (addr, elected) =
                 wait_for_new_master(cx, &leader, (name, before), by_force).await?;
-            return Ok(report(&addr, &elected).with_warnings(users.warning(&addr)));
+            return Ok(report(&addr, &elected).with_warnings(users_before.warning(&addr)));
         }
     }
     // No leader knows the set, so ask the slave itself.
@@ -204,7 +204,7 @@ pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
     };
     Ok(report(&addr, &elected)
         .lines(old_master_line)
-        .with_warnings(users.warning(&addr)))
+        .with_warnings(users_before.warning(&addr)))
 }
 
 fn report(addr: &str, elected: &ElectedMaster) -> Report {
@@ -280,9 +280,10 @@ async fn most_up_to_date_slave(cx: &Context, broker: &str) -> Result<String, Fai
             "no broker set is called {broker}: name a set, or a slave as host:port (`mqadmin cluster list` shows both)"
         )));
     }
+    let master_id = 0;
     let slaves: Vec<BrokerAddress> = members
         .into_iter()
-        .filter(|member| member.broker_name == broker && member.id != 0)
+        .filter(|member| member.broker_name == broker && member.id != master_id)
         .collect();
     let runtimes = cx
         .map_concurrently(&slaves, |member| cx.admin.broker_runtime(&member.addr))

@@ -9,6 +9,7 @@ use clap::Args;
 use minimq_client::Error;
 use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::body::{FullGroup, FullTopic};
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::{name, version};
 use serde_json::{Map, Value, json};
 
@@ -168,8 +169,8 @@ async fn export_metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
     // Add up the queue counts, and take the other settings from the first master.
     let mut topics: BTreeMap<String, FullTopic> = BTreeMap::new();
     let mut groups: BTreeMap<String, FullGroup> = BTreeMap::new();
-    for (_, (some_topics, some_groups)) in answers {
-        for (name, topic) in some_topics {
+    for (_, (topics_of_broker, groups_of_broker)) in answers {
+        for (name, topic) in topics_of_broker {
             match topics.get_mut(&name) {
                 // A priority topic has one queue per priority at every broker, so its counts are not added up.
                 Some(first) if has_priorities(first) => {}
@@ -183,7 +184,7 @@ async fn export_metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
                 }
             }
         }
-        for (name, group) in some_groups {
+        for (name, group) in groups_of_broker {
             match groups.get_mut(&name) {
                 Some(sum) => {
                     Arc::make_mut(&mut sum.base).retry_queue_nums += group.retry_queue_nums
@@ -218,7 +219,7 @@ async fn export_configs(cx: &Context, args: &ExportClusterArgs) -> Outcome {
     let cluster = Some(args.cluster.as_str());
     let masters = cx.masters(cluster).await?;
     let mut slaves = cx.list_brokers(cluster).await?;
-    slaves.retain(|member| member.id != 0);
+    slaves.retain(|member| member.id != MASTER_ID);
     let (configs, broker_errors) = cx
         .fan_out_to_brokers(&masters, |member| config(cx, &member.addr))
         .await;
@@ -252,7 +253,8 @@ async fn metrics_of(cx: &Context, member: &BrokerAddress) -> Result<(Value, Tota
     let runtime = admin.broker_runtime(addr).await?;
     let config = config(cx, addr).await?;
     let groups = groups_at(cx, addr).await?;
-    let topics = topics_at(cx, addr, false).await?;
+    let with_retry_and_dlq = false;
+    let topics = topics_at(cx, addr, with_retry_and_dlq).await?;
     let put_stats = |topic: &'static str| async move {
         // If nothing was sent to a topic, it has no statistics.
         admin.broker_stats(addr, "TOPIC_PUT_NUMS", topic).await.ok()
@@ -269,11 +271,11 @@ async fn metrics_of(cx: &Context, member: &BrokerAddress) -> Result<(Value, Tota
         .into_iter()
         .filter_map(Result::ok)
         .flat_map(|members| members.connection_set)
-        .map(|c| {
+        .map(|client| {
             format!(
                 "{}%{}",
-                c.language.unwrap_or_default(),
-                version::name(c.version)
+                client.language.unwrap_or_default(),
+                version::name(client.version)
             )
         })
         .collect();

@@ -135,27 +135,28 @@ async fn delete(cx: &Context, args: &DeleteSubGroupArgs) -> Outcome {
 
 async fn show_config(cx: &Context, args: &GetConsumerConfigArgs) -> Outcome {
     let group = &args.group;
-    let masters = cx.masters(None).await?;
+    let any_cluster = None;
+    let masters = cx.masters(any_cluster).await?;
     let (answers, failures) = cx
         .fan_out_to_brokers(&masters, |master| cx.admin.full_group(&master.addr, group))
         .await;
     let (mut json, mut report) = (Vec::new(), Report::default().with_failures(failures));
-    for (master, found) in answers {
-        let Some(found) = found else { continue };
-        let value = json_of(&found);
+    for (master, settings) in answers {
+        let Some(settings) = settings else { continue };
+        let config = json_of(&settings);
         let separator = "=".repeat(29);
         report = report.line(format!(
             "{separator}{}:{}{separator}",
             master.cluster, master.broker_name
         ));
-        for (key, value) in value.as_object().into_iter().flatten() {
+        for (key, value) in config.as_object().into_iter().flatten() {
             let text = value
                 .as_str()
                 .map_or_else(|| value.to_string(), str::to_owned);
             report = report.line(format!("{key:<40}=  {text}"));
         }
         json.push(
-            json!({ "cluster": master.cluster, "broker": master.broker_name, "config": value }),
+            json!({ "cluster": master.cluster, "broker": master.broker_name, "config": config }),
         );
     }
     if json.is_empty() && report.failures().is_empty() {

@@ -222,7 +222,7 @@ async fn status(cx: &Context, args: &ConsumerStatusArgs) -> Outcome {
         .await;
     let mut report = Report::default();
     let mut infos: BTreeMap<&str, ConsumerRunningInfo> = BTreeMap::new();
-    let mut failed: Option<Error> = None;
+    let mut last_error: Option<Error> = None;
     for (id, answer) in ids.iter().zip(answers) {
         match answer {
             Ok(info) => {
@@ -230,11 +230,11 @@ async fn status(cx: &Context, args: &ConsumerStatusArgs) -> Outcome {
             }
             Err(error) => {
                 report = report.with_failure(format!("{id}: {error}"));
-                failed = Some(error);
+                last_error = Some(error);
             }
         }
     }
-    if let (true, Some(error)) = (infos.is_empty(), failed) {
+    if let (true, Some(error)) = (infos.is_empty(), last_error) {
         return Err(error.into());
     }
     let problems = find_problems(&infos);
@@ -282,9 +282,9 @@ fn find_problems(infos: &BTreeMap<&str, ConsumerRunningInfo>) -> Vec<String> {
         all.map(|s| (s.topic.clone(), s.sub_string.clone()))
             .collect()
     };
-    let mut others = infos.values().map(subscriptions);
-    if let Some(first) = others.next()
-        && others.any(|other| other != first)
+    let mut member_subscriptions = infos.values().map(subscriptions);
+    if let Some(first) = member_subscriptions.next()
+        && member_subscriptions.any(|other| other != first)
     {
         problems.push("WARN: Different subscription in the same group of consumer!!!".to_owned());
     }

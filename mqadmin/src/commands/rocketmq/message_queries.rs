@@ -219,7 +219,7 @@ fn state_name(state: TrackState, failed_delivery: Option<FailureOutcome>) -> &'s
     }
 }
 
-/// For a command that resends the message, or has a consumer process it.
+/// The display options have no effect when the message is resent, or passed to a consumer.
 fn refuse_display_options(display: &BodyDisplay) -> Result<(), Failure> {
     if display.pretty || display.body_file.is_some() || display.body_format.is_some() {
         return Err(Failure::Usage(
@@ -314,7 +314,7 @@ async fn report_with_tracks(cx: &Context, display: &BodyDisplay, messages: &[Del
                     )
                 }));
             }
-            Err(unknown) => report = report.with_failure(unknown.to_string()),
+            Err(error) => report = report.with_failure(error.to_string()),
         }
         json.push(value);
     }
@@ -348,12 +348,12 @@ async fn consume_directly(
         )));
     }
     let result = cx.admin.consume_directly(group, client, topic, id).await?;
-    let name = result.consume_result.map(|r| r.to_string());
+    let result_name = result.consume_result.map(|r| r.to_string());
     let line = format!(
         "ConsumeMessageDirectlyResult [order={}, autoCommit={}, consumeResult={}, remark={}, spentTimeMills={}]",
         result.order,
         result.auto_commit,
-        name.as_deref().unwrap_or_default(),
+        result_name.as_deref().unwrap_or_default(),
         result.remark.as_deref().unwrap_or_default(),
         result.spent_time_mills
     );
@@ -565,7 +565,8 @@ async fn by_key(cx: &Context, args: &QueryMsgByKeyArgs) -> Outcome {
         begin_ms: begin_ms.unwrap_or(0),
         end_ms: end_ms.unwrap_or(i64::MAX),
     };
-    let (found, failures) = look_up(cx, args.cluster.as_deref(), lookup, false).await?;
+    let is_unique_key = false;
+    let (found, failures) = look_up(cx, args.cluster.as_deref(), lookup, is_unique_key).await?;
     if found.is_empty() && failures.is_empty() {
         return Err(Failure::NotFound(format!(
             "query message by key finished, but no message. (CODE: 208): topic {} holds no message with key {}",
@@ -611,7 +612,8 @@ async fn by_unique_key(cx: &Context, args: &QueryMsgByUniqueKeyArgs) -> Outcome 
             begin_ms: range.begin_ms.unwrap_or(0),
             end_ms: range.end_ms.unwrap_or(i64::MAX),
         };
-        look_up(cx, args.cluster.as_deref(), lookup, true).await?
+        let is_unique_key = true;
+        look_up(cx, args.cluster.as_deref(), lookup, is_unique_key).await?
     } else {
         let first = cx.admin.message_by_unique_id(topic, id).await?;
         (first.into_iter().collect(), Vec::new())
@@ -636,7 +638,8 @@ async fn by_offset(cx: &Context, args: &QueryMsgByOffsetArgs) -> Outcome {
     refuse_light_queues(args.route_topic.as_deref(), &args.topic)?;
     let queue = MessageQueue::new(&args.topic, &args.broker, args.queue_id);
     let offset = args.offset;
-    let pulled = cx.admin.pull(&queue, "*", offset, 1).await?;
+    let max_messages = 1;
+    let pulled = cx.admin.pull(&queue, "*", offset, max_messages).await?;
     let message = pulled
         .messages
         .into_iter()

@@ -27,10 +27,10 @@ impl UsersOfSet {
     pub(super) async fn read(cx: &Context, broker: &str) -> Self {
         let registered = cx.list_brokers(None).await.unwrap_or_default();
         let member = registered.iter().find(|address| address.addr == broker);
-        let name = member.map_or(broker, |address| &address.broker_name);
+        let set_name = member.map_or(broker, |address| &address.broker_name);
         let members: Vec<&BrokerAddress> = registered
             .iter()
-            .filter(|address| address.broker_name == name)
+            .filter(|address| address.broker_name == set_name)
             .collect();
         let admin = cx.admin.clone().timeout(TIMEOUT);
         let answers = cx
@@ -54,7 +54,7 @@ impl UsersOfSet {
     /// Returns a warning if the new master, at address `master`, lacks users or denies access to mqadmin. The new
     /// master is compared with the old one, or with another member if the old one did not answer.
     pub(super) fn warning(&self, master: &str) -> Option<String> {
-        let (other, expected) = self.members.iter().find(|(addr, _)| addr != master)?;
+        let (other, users_of_other) = self.members.iter().find(|(addr, _)| addr != master)?;
         let remedy = format!(
             "`mqadmin copyUser -f {other} -t {master}` and `mqadmin copyAcl -f {other} -t {master}`"
         );
@@ -63,8 +63,11 @@ impl UsersOfSet {
                 "{master} refuses this account, which {other} accepts. With an account that both have, run {remedy}"
             ));
         }
-        let (_, present) = self.members.iter().find(|(addr, _)| addr == master)?;
-        let mut lacking: Vec<&str> = expected.difference(present).map(String::as_str).collect();
+        let (_, users_of_master) = self.members.iter().find(|(addr, _)| addr == master)?;
+        let mut lacking: Vec<&str> = users_of_other
+            .difference(users_of_master)
+            .map(String::as_str)
+            .collect();
         if lacking.is_empty() {
             return None;
         }

@@ -79,6 +79,7 @@ fn problems_of(group: &GroupProgress, lag_threshold: i64) -> Vec<(&'static str, 
 async fn run_round(cx: &Context, lag_threshold: i64) -> Result<bool, Failure> {
     let masters = cx.masters(None).await?;
     let (groups, mut failures) = all_groups(cx).await?;
+    // Each problem as (group, kind, description).
     let mut found: Vec<(String, &'static str, String)> = Vec::new();
     for group in &groups {
         let problems = problems_of(group, lag_threshold);
@@ -129,8 +130,8 @@ async fn run_round(cx: &Context, lag_threshold: i64) -> Result<bool, Failure> {
     );
     cx.show(&Report::new(summary).line(line))?;
     failures.extend(cx.reach.take_unreached());
-    for what in &failures {
-        warn(&format!("mqadmin startMonitoring: {what}"));
+    for failure in &failures {
+        warn(&format!("mqadmin startMonitoring: {failure}"));
     }
     Ok(failures.is_empty())
 }
@@ -146,7 +147,7 @@ async fn watch(cx: &Context, args: &StartMonitoringArgs) -> Outcome {
     while times.is_none_or(|times| rounds_done < times) {
         tokio::time::sleep(interval).await;
         match run_round(cx, lag_threshold).await {
-            Err(gone @ Failure::ReaderGone) => return Err(gone),
+            Err(output_closed @ Failure::ReaderGone) => return Err(output_closed),
             Err(failure) => {
                 warn(&format!("mqadmin startMonitoring: {}", failure.describe()));
                 incomplete_rounds += 1;

@@ -101,7 +101,8 @@ async fn get_config(cx: &Context) -> Outcome {
     let (answers, failures) = cx
         .fan_out(&servers, |server| cx.admin.name_server_config(server))
         .await?;
-    Ok(config_report(answers, &[]).with_failures(failures))
+    let cluster_members = [];
+    Ok(config_report(answers, &cluster_members).with_failures(failures))
 }
 
 async fn update_config(cx: &Context, args: &UpdateNamesrvConfigArgs) -> Outcome {

@@ -231,7 +231,7 @@ fn offline_report(report: Report, mut resets: Vec<QueueReset>) -> Report {
 
 async fn clone_offsets(cx: &Context, args: &CloneGroupOffsetArgs) -> Outcome {
     let (from, to, topic) = (&args.src_group, &args.dest_group, &args.topic);
-    let offline = args.offline.unwrap_or(false);
+    let includes_unsubscribed = args.offline.unwrap_or(false);
     if from == to {
         return Err(Failure::Usage(format!(
             "-s and -d are both {from}, so a copy has no effect"
@@ -242,11 +242,11 @@ async fn clone_offsets(cx: &Context, args: &CloneGroupOffsetArgs) -> Outcome {
     cx.admin.brokers_of_group(from).await?;
     let brokers = cx.admin.brokers_of(topic).await?;
     let addrs: Vec<String> = brokers.into_iter().map(|(_, addr)| addr).collect();
-    check_source(cx, &addrs, (from, topic), offline).await?;
+    check_source(cx, &addrs, (from, topic), includes_unsubscribed).await?;
     let (_, failures) = cx
         .fan_out(&addrs, |addr| {
             cx.admin
-                .clone_offsets_at(addr, from, to, Some(topic), offline)
+                .clone_offsets_at(addr, from, to, Some(topic), includes_unsubscribed)
         })
         .await?;
     let line =
@@ -260,7 +260,7 @@ async fn check_source(
     cx: &Context,
     addrs: &[String],
     (group, topic): (&str, &str),
-    offline: bool,
+    includes_unsubscribed: bool,
 ) -> Result<(), Failure> {
     let key = format!("{topic}@{group}");
     let tables = cx
@@ -274,7 +274,7 @@ async fn check_source(
             "group {group} has no offsets in topic {topic}, so nothing is copied"
         )));
     }
-    if !offline
+    if !includes_unsubscribed
         && let Ok(members) = cx.admin.consumer_connections(group, None).await
         && !members.subscription_table.is_empty()
         && !members.subscription_table.contains_key(topic)

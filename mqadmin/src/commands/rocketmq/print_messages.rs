@@ -149,11 +149,9 @@ pub(super) fn refuse_light_queues(route_topic: Option<&str>, topic: &str) -> Res
 
 async fn print(cx: &Context, args: &PrintMsgArgs) -> Outcome {
     let (topic, tags) = (&args.topic, &args.tags);
-    let (prints_bodies, charset, max_messages) = (
-        args.print_body,
-        checked_charset(args.charset, args.print_body)?,
-        args.max.unwrap_or(usize::MAX),
-    );
+    let prints_bodies = args.print_body;
+    let charset = checked_charset(args.charset, prints_bodies)?;
+    let max_messages = args.max.unwrap_or(usize::MAX);
     refuse_light_queues(args.lmq_parent_topic.as_deref(), topic)?;
     let range = args.period.validated_range()?;
     cx.record_unreached_sets_of_topic(topic).await?;
@@ -189,10 +187,8 @@ async fn print_queue(cx: &Context, args: &PrintMsgByQueueArgs) -> Outcome {
         "--printBody",
         "--print-msg true",
     )?;
-    let (charset, max_messages) = (
-        checked_charset(args.charset, args.print_body)?,
-        args.max.unwrap_or(usize::MAX),
-    );
+    let charset = checked_charset(args.charset, prints_bodies)?;
+    let max_messages = args.max.unwrap_or(usize::MAX);
     let route = cx.admin.topic_route(&queue.topic).await?;
     // Check the route, because a broker would report a queue that does not exist as empty.
     if !route.readable.contains(&queue) {
@@ -218,7 +214,9 @@ async fn print_queue(cx: &Context, args: &PrintMsgByQueueArgs) -> Outcome {
     })
     .await?;
     let mut tags: Vec<(String, u64)> = by_tag.into_iter().collect();
-    tags.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
+    tags.sort_by(|(tag_a, count_a), (tag_b, count_b)| {
+        count_b.cmp(count_a).then_with(|| tag_a.cmp(tag_b))
+    });
     let counted: BTreeMap<&str, u64> = tags.iter().map(|(tag, n)| (tag.as_str(), *n)).collect();
     let report = Report::new(json!({
         "from": scan.from, "to": scan.to, "count": count, "tags": counted, "messages": json,
@@ -302,7 +300,8 @@ async fn consume(cx: &Context, args: &ConsumeMessageArgs) -> Outcome {
         scan.from = args.offset.unwrap_or(scan.from);
         scan.group = &args.group;
         scan.run(cx, |message| {
-            lines.push(message_line(&message, true));
+            let with_body = true;
+            lines.push(message_line(&message, with_body));
             json.push(message_json(&message));
             Ok(json.len() < max_messages)
         })

@@ -154,7 +154,8 @@ async fn measure_broker(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
         .first()
         .ok_or_else(|| Failure::NotFound(format!("topic {broker} has no queue at {broker}")))?;
     // The first send opens the connection, so it is not measured.
-    probe(&producer, queue, size).await.0?;
+    let (first_send, _) = probe(&producer, queue, size).await;
+    first_send?;
     let (mut json, mut report) = (Vec::new(), Report::default());
     for _ in 0..args.count {
         let (sent, rt) = probe(&producer, queue, size).await;
@@ -196,7 +197,7 @@ async fn measure_topic(cx: &Context, args: &CheckMsgSendRtArgs) -> Outcome {
     let producer = start_producer(cx).await?;
     let queues = producer.queues(topic).await?;
     let (mut sends, mut failures) = (Vec::new(), Vec::new());
-    let (mut total_ms, mut counted) = (0.0, 0u32);
+    let (mut total_ms, mut measured_sends) = (0.0, 0u32);
     for (index, queue) in queues.iter().cycle().take(args.amount).enumerate() {
         let (sent, rt) = probe(&producer, queue, args.size).await;
         let succeeded = sent.is_ok();
@@ -206,20 +207,20 @@ async fn measure_topic(cx: &Context, args: &CheckMsgSendRtArgs) -> Outcome {
         // The first send opens the connection, so it is not measured.
         if index > 0 {
             total_ms += rt;
-            counted += 1;
+            measured_sends += 1;
         }
         sends.push((queue, succeeded, rt));
     }
     producer.shutdown().await;
-    let average = (counted > 0).then(|| total_ms / f64::from(counted));
+    let average = (measured_sends > 0).then(|| total_ms / f64::from(measured_sends));
     let average_text = average.map_or("NaN".to_owned(), |average| format!("{average:.2}"));
     let report = Report::default().columns(
         &sends,
         &[
-            ("#Broker Name", "broker", |(q, ..)| {
-                plain_cell(&*q.broker_name)
+            ("#Broker Name", "broker", |(queue, ..)| {
+                plain_cell(&*queue.broker_name)
             }),
-            ("#QID", "queueId", |(q, ..)| plain_cell(q.queue_id)),
+            ("#QID", "queueId", |(queue, ..)| plain_cell(queue.queue_id)),
             ("#Send Result", "sent", |(_, succeeded, _)| {
                 plain_cell(*succeeded)
             }),
@@ -278,9 +279,9 @@ async fn measure_masters_once(cx: &Context, args: &ClusterRtArgs) -> Outcome {
                 failures.push(format!("{}: {}", member.broker_name, failure.describe()))
             }
         }
-        let counted = (amount as f64 - 1.0).max(1.0);
+        let measured_sends = (amount as f64 - 1.0).max(1.0);
         let rt = if succeeded > 0 {
-            total_ms / counted
+            total_ms / measured_sends
         } else {
             f64::NAN
         };

@@ -102,6 +102,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
     } else {
         BTreeMap::new()
     };
+    // The queues that the group consumes in receive mode.
     let mut received_queues = match cx.admin.received_queues(group).await {
         Err(Error::GroupNotFound { .. }) => Vec::new(),
         answer => answer?,
@@ -201,7 +202,8 @@ fn queue_columns<'a>(shows_clients: bool) -> Vec<Column<QueueProgress<'a>>> {
                     .map_or("N/A", |id| id.split('@').next().unwrap_or(id)),
             )
         });
-        columns.insert(5, ip);
+        let after_consumer_offset = 5;
+        columns.insert(after_consumer_offset, ip);
     }
     columns
 }
@@ -236,8 +238,8 @@ async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
             plain_cell(row.lag_messages)
         }),
     ];
-    // With `false`, these columns appear only in JSON.
-    columns.extend(lag_details(false));
+    let show_in_text = false;
+    columns.extend(lag_details(show_in_text));
     Ok(Report::default()
         .columns(&groups, &columns)
         .with_failures(failures))

@@ -43,7 +43,8 @@ pub(super) fn replicas(brokers: &[(&str, HaRuntimeInfo)]) -> Report {
             bytes_per_second: slave.transferred_byte_in_second,
         }));
     }
-    if brokers.iter().any(|(_, info)| !info.master) {
+    let has_slave_answered = brokers.iter().any(|(_, info)| !info.master);
+    if has_slave_answered {
         rows.clear();
     }
     for (addr, info) in brokers {

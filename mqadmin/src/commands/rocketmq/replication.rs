@@ -86,6 +86,7 @@ async fn sync_state_sets(cx: &Context, args: &GetSyncStateSetArgs) -> Outcome {
                 .map(|member| member.broker_name)
                 .collect()
         }
+        // An empty list asks for all sets.
         (None, None) => Vec::new(),
     };
     let leader = leader(cx, args.controllers.as_deref()).await?;
@@ -116,10 +117,10 @@ fn add_sync_state_set(report: Report, name: &str, set: &ReplicasInfo) -> Report 
             identity.broker_name, identity.broker_id, identity.broker_address, identity.alive
         )
     };
-    let members = |kind: &'static str, members: &[ReplicaIdentity]| -> Vec<String> {
-        let lines = members.iter().map(replica_text);
+    let replica_lines = |label: &'static str, replicas: &[ReplicaIdentity]| -> Vec<String> {
+        let lines = replicas.iter().map(replica_text);
         lines
-            .flat_map(|line| [String::new(), format!("{kind}:\t{line}")])
+            .flat_map(|line| [String::new(), format!("{label}:\t{line}")])
             .collect()
     };
     report
@@ -136,8 +137,8 @@ fn add_sync_state_set(report: Report, name: &str, set: &ReplicasInfo) -> Report 
         .line(format!("#MasterEpoch\t{}", set.master_epoch))
         .line(format!("#SyncStateSetEpoch\t{}", set.sync_state_set_epoch))
         .line(format!("#SyncStateSetNums\t{}", set.in_sync_replicas.len()))
-        .lines(members("InSyncReplica", &set.in_sync_replicas))
-        .lines(members("NotInSyncReplica", &set.not_in_sync_replicas))
+        .lines(replica_lines("InSyncReplica", &set.in_sync_replicas))
+        .lines(replica_lines("NotInSyncReplica", &set.not_in_sync_replicas))
 }
 
 async fn ha_status(cx: &Context, args: &HaStatusArgs) -> Outcome {
@@ -234,6 +235,7 @@ fn add_master(report: Report, addr: &str, info: &HaRuntimeInfo) -> Report {
 }
 
 fn add_slave(report: Report, addr: &str, state: &HaClientRuntimeInfo) -> Report {
+    // `master_flush_offset` is the end of the master's log.
     let lag_bytes = (state.master_flush_offset - state.max_offset).max(0);
     let mut report = report
         .line("")

@@ -68,10 +68,16 @@ struct StatsAllArgs {
 
 async fn consume_stats(cx: &Context, args: &BrokerConsumeStatsArgs) -> Outcome {
     let addr = cx.broker_addr(&args.broker).await?;
-    let timeout = args.timeout_millis.unwrap_or(50_000);
+    let timeout_ms = args.timeout_millis.unwrap_or(50_000);
     // The client triples its timeout for this request, so divide by three.
-    let admin = cx.admin.clone().timeout(Duration::from_millis(timeout) / 3);
-    let stats = admin.broker_consume_stats(&addr, args.order).await?;
+    let admin = cx
+        .admin
+        .clone()
+        .timeout(Duration::from_millis(timeout_ms) / 3);
+    let only_ordered_topics = args.order;
+    let stats = admin
+        .broker_consume_stats(&addr, only_ordered_topics)
+        .await?;
     let groups = stats.consume_stats_list.iter().flatten();
     let queues = groups.flat_map(|(group, tables)| {
         let tables = tables.iter().flat_map(|table| &table.offset_table);
@@ -162,6 +168,7 @@ async fn stats_all(cx: &Context, args: &StatsAllArgs) -> Outcome {
     let answers = cx
         .map_concurrently(&topics, |topic| stats_of_topic(cx, topic))
         .await;
+    // There is one row for each topic and group. A topic without groups gets one row with `None`.
     let (mut rows, mut failures) = (Vec::new(), Vec::new());
     for (topic, answer) in topics.iter().zip(answers) {
         let (incoming, groups) = match answer {

@@ -328,7 +328,7 @@ async fn update_permission_in_catalog(
     Ok(permission_report(args, &changed).with_failures(done.failures))
 }
 
-/// `changed` holds (broker address, old permission) for each broker.
+/// `changed` holds (broker address, old permission), also for brokers that already had the new permission.
 fn permission_report(args: &UpdateTopicPermArgs, changed: &[(&str, i32)]) -> Report {
     let new_perm = args.perm;
     let json = changed
@@ -448,6 +448,7 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
     let mut topics = cx.admin.topics().await?;
     topics.sort();
     let includes_system_topics = args.all || !cx.is_on_terminal();
+    // `is_user_topic` needs the brokers, because their names and those of their clusters are topics too.
     let brokers = if includes_system_topics {
         Vec::new()
     } else {
@@ -499,6 +500,7 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
             if !is_listed(topic) {
                 continue;
             }
+            // A topic without groups still gets one row.
             let mut groups = groups.clone();
             if groups.is_empty() {
                 groups.push(String::new());
@@ -553,8 +555,8 @@ async fn update_order_config(cx: &Context, args: &UpdateOrderConfArgs) -> Outcom
                 .as_deref()
                 .ok_or_else(|| Failure::Usage("please set orderConf with option -v.".to_owned()))?;
             check_queues(cx, topic, conf).await?;
-            // `true` replaces the whole configuration instead of merging into it.
-            cx.admin.set_order_config(topic, conf, true).await?;
+            let replace_all = true;
+            cx.admin.set_order_config(topic, conf, replace_all).await?;
             // Read the value back, because the name servers may adjust it before they store it.
             let stored = cx.admin.order_config(topic).await?;
             Ok(match stored.filter(|stored| !cx.dry_run && stored != conf) {

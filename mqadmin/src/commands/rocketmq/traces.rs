@@ -64,6 +64,7 @@ async fn query(cx: &Context, args: &QueryMsgTraceByIdArgs) -> Outcome {
             "success": send.success,
         })
     });
+    // A negative `cost_ms` means that the end of the consumption was not recorded.
     let consumptions = trace.consumptions.iter().map(|consumption| {
         json!({
             "group": consumption.group,

@@ -144,8 +144,8 @@ struct CopyUserArgs {
     usernames: Option<List>,
 }
 
-/// Applies a change of users at the targeted brokers. Without a catalog, it is sent to slaves too, because RocketMQ and
-/// older mini-MQ releases do not replicate users. `operation` names the change in the output.
+/// Applies a change of users at the targeted brokers. Without a catalog, slaves get it too, because RocketMQ and older
+/// mini-MQ releases do not replicate users. `operation` names the change in the output.
 pub(crate) async fn change_everywhere(
     cx: &Context,
     target: &Target,
@@ -199,7 +199,6 @@ pub(crate) async fn check_exists(
 ) -> Result<(), Failure> {
     let brokers = target.settings_sources(cx, Needs::AnyMember).await?;
     for addr in &brokers {
-        // Errors do not block the deletion: an account may be allowed to delete but not to read.
         match exists(addr).await {
             Ok(false) => {}
             // The broker refused the lookup for a reason other than permissions, and would refuse the deletion too. A
@@ -207,6 +206,7 @@ pub(crate) async fn check_exists(
             Err(error @ Error::Refused { .. }) if cx.dry_run && !is_denied(&error) => {
                 return Err(error.into());
             }
+            // Other errors do not block the deletion: an account may be allowed to delete but not to read.
             Ok(true) | Err(_) => return Ok(()),
         }
     }

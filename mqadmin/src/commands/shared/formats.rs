@@ -25,9 +25,9 @@ pub(crate) fn message_json(message: &Delivery) -> Value {
 /// `plain_body` is the record's body after decompression.
 pub(crate) fn record_json(record: &MessageView, broker: &str, plain_body: &[u8]) -> Value {
     let body = String::from_utf8_lossy(plain_body);
-    // `Cow::Owned` means that the body is not valid UTF-8. Then include it as hex too, so that `mqadmin send` can
-    // recreate the message.
-    let hex = matches!(body, Cow::Owned(_)).then(|| to_hex(plain_body));
+    // A body that is not UTF-8 is included as hex too, so that `mqadmin send` can recreate the message.
+    let is_invalid_utf8 = matches!(body, Cow::Owned(_));
+    let hex = is_invalid_utf8.then(|| to_hex(plain_body));
     let properties: BTreeMap<&str, &str> = record.properties().iter().collect();
     let offset_id = record.message_id().to_string();
     let words = record.keys().unwrap_or_default().split(' ');

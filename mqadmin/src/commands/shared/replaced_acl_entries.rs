@@ -41,7 +41,7 @@ pub(crate) fn replacement_warnings(
         for (key, old) in keyed_entries(acl) {
             if added_by_key
                 .get(&key)
-                .is_some_and(|new| !new.iter().any(|new| has_same_effect(old, new)))
+                .is_some_and(|new_entries| !new_entries.iter().any(|new| has_same_effect(old, new)))
             {
                 warnings.push(format!(
                     "this replaces the entry `{}` of {}. A policy has one entry for each resource, so name all actions \

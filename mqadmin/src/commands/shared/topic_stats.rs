@@ -112,11 +112,11 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
 /// a tenth of their sum counts as 0.
 fn unlisted_bytes(totals: &BTreeMap<String, TopicTotal>, sets: &[SetForecast]) -> Option<u64> {
     let listed: u64 = totals.values().filter_map(TopicTotal::bytes_on_disk).sum();
-    let logs = sets
+    let log_bytes = sets
         .iter()
         .map(|set| set.forecast.log_bytes)
         .reduce(u64::saturating_add)?;
-    let unlisted = logs.saturating_sub(listed);
+    let unlisted = log_bytes.saturating_sub(listed);
     Some(if unlisted > listed / 10 { unlisted } else { 0 })
 }
 
@@ -134,7 +134,7 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
             failures.push("some topics have no figures: the account may not see them".to_owned());
         }
     }
-    let on_terminal = |heading| if cx.is_on_terminal() { heading } else { "" };
+    let heading_if_on_terminal = |heading| if cx.is_on_terminal() { heading } else { "" };
     let columns: &[Column<TopicSummary<'_>>] = &[
         ("#Topic", "topic", |row| plain_cell(row.topic)),
         ("#Queues", "queues", |row| {
@@ -143,7 +143,7 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
         ("#Messages", "messages", |row| {
             plain_cell(row.total.map(|total| total.messages))
         }),
-        (on_terminal("#Size"), "estimatedBytes", |row| {
+        (heading_if_on_terminal("#Size"), "estimatedBytes", |row| {
             let total = row.total.unwrap_or_default();
             formatted_cell(total.bytes, total.size_text())
         }),
@@ -152,7 +152,7 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
         }),
         ("#Lag", "lag", |row| plain_cell(row.lag)),
         // `slowest` is the lag of the group that is furthest behind in time.
-        (on_terminal("#Lag Time"), "lagMillis", |row| {
+        (heading_if_on_terminal("#Lag Time"), "lagMillis", |row| {
             formatted_cell(row.slowest.oldest_age_ms(), row.slowest.oldest_age_text())
         }),
         ("#Last Updated", "lastUpdated", |row| {
@@ -167,6 +167,7 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
             .screen_columns(&list, columns, &["#Last Updated", "#Queues"])
             .lines(note));
     }
+    // This form of the table has no `#Size` column, so sort by the number of messages.
     if order == Order::Size {
         list.sort_by_key(|row| (Reverse(row.total.map(|total| total.messages)), row.topic));
     }

@@ -22,12 +22,13 @@ pub(super) const FORGET_SERVERS_PATH: &str = "/forget-servers";
 
 pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
     let overview = Overview::read(site).await?;
-    if site.roster.borrow_mut().take_changed() {
+    let have_servers_changed = site.roster.borrow_mut().take_changed();
+    if have_servers_changed {
         site.diagnoses.invalidate();
     }
     diagnosis::refresh_if_stale(site).await;
     let samples = site.samples.borrow();
-    // "second" is the CSS class of a plot's second line.
+    // Each line of a plot has a label, a CSS class and its samples.
     let rates = [
         ("in", "", &samples.incoming),
         ("out", "second", &samples.outgoing),

@@ -25,6 +25,7 @@ pub(super) struct MissingServer {
     since_ms: i64,
 }
 
+/// Empty in a cluster of nodes, whose filter servers have no rows of their own.
 pub(super) fn missing_filter_servers(roster: &Roster, layout: Layout) -> Vec<MissingServer> {
     let servers = roster
         .missing()

@@ -29,8 +29,8 @@ pub(super) async fn read(cx: &Context) -> Vec<ClusterSets> {
     fetches.await.into_iter().flatten().collect()
 }
 
-/// "State" says whether the catalog lists the set as active, draining or retired. "Catalog" and "Revision" are the
-/// set's own report of whether it follows the catalog, and how far.
+/// The column "State" says whether the catalog lists the set as active, draining or retired. "Catalog" and "Revision"
+/// are the set's own report of whether it follows the catalog, and how far.
 fn sets_table(sets: &[SetStatus]) -> Table<'_, SetStatus> {
     Table::of(sets)
         .text("Set", |set| &set.name)

@@ -35,15 +35,17 @@ pub(super) struct Overview {
 impl Overview {
     pub(super) async fn read(site: &Site) -> Result<Self, Failure> {
         let cx = &site.cx;
+        let all_clusters = None;
         let (stats, topics, sets, state, (dead_letters, dead_letter_errors)) = tokio::join!(
             StatsSnapshot::take(cx, &site.roster),
             cx.admin.topics(),
             sets::read(cx),
-            ClusterState::read(cx, None),
+            ClusterState::read(cx, all_clusters),
             count_dead_letters(cx),
         );
         let stats = stats?;
         let (mut state, roster) = (state?, site.roster.borrow());
+        // The roster remembers the servers that have stopped, which the name servers forget.
         roster.merge_into(&mut state);
         Ok(Self {
             stats,

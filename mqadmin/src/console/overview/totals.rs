@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use super::snapshot::Overview;
 use crate::console::page::{count, number, tile, total};
 use crate::console::reading::StatsSnapshot;
-use crate::queries::brokers::number as figure;
+use crate::queries::brokers::number as integer_stat;
 use crate::queries::topics::is_user_topic;
 
 /// The main number counts the timed messages that are not due yet. A note adds those that wait in delay levels.
@@ -19,7 +19,8 @@ fn timers_tile(snapshot: &StatsSnapshot) -> Markup {
             // RocketMQ brokers and older mini-MQ brokers do not report this statistic.
             _ => is_complete = false,
         }
-        in_delay_levels = in_delay_levels.saturating_add(figure(stats, "delayWaitingMessages"));
+        in_delay_levels =
+            in_delay_levels.saturating_add(integer_stat(stats, "delayWaitingMessages"));
     }
     let note =
         (in_delay_levels > 0).then(|| format!("and {} in delay levels", number(in_delay_levels)));

@@ -22,6 +22,7 @@ type Problem = (Severity, Markup);
 fn server_problems(overview: &Overview) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut findings = diagnosis::server_findings(&overview.state);
+    // Leave out the findings that only say that this account may not examine a server.
     findings.retain(|finding| !finding.is_hidden_from_account());
     for finding in findings {
         let text = html! {
@@ -70,9 +71,9 @@ fn group_warning(group: &GroupLag) -> Option<Markup> {
 }
 
 fn group_problems(overview: &Overview) -> Vec<Problem> {
-    let mut late = overview.lagging().into_iter().filter_map(group_warning);
-    let mut warnings = Vec::from_iter(late.by_ref().take(MAX_LISTED_GROUPS));
-    if let more @ 1.. = late.count() {
+    let mut lag_warnings = overview.lagging().into_iter().filter_map(group_warning);
+    let mut warnings = Vec::from_iter(lag_warnings.by_ref().take(MAX_LISTED_GROUPS));
+    if let more @ 1.. = lag_warnings.count() {
         warnings.push(html! { "See also " a href="/groups?sort=lag" { (count(more as i64, "more late group")) } "." });
     }
     match &overview.dead_letters[..] {
@@ -139,8 +140,8 @@ fn diagnosis_problems(diagnosis: &Diagnosis) -> Vec<Problem> {
 pub(super) fn render(overview: &Overview, diagnoses: &DiagnosisCache) -> Markup {
     let mut problems = server_problems(overview);
     problems.extend(group_problems(overview));
-    let recent = diagnoses.recent();
-    match recent.as_deref() {
+    let last_diagnosis = diagnoses.recent();
+    match last_diagnosis.as_deref() {
         Some((_, Ok(diagnosis))) => problems.extend(diagnosis_problems(diagnosis)),
         Some((_, Err(failure))) => {
             problems.push((
@@ -154,7 +155,7 @@ pub(super) fn render(overview: &Overview, diagnoses: &DiagnosisCache) -> Markup 
     let (css_class, headline) = match problems.first() {
         Some((Severity::Error, _)) => ("bad", "The cluster has problems."),
         Some((Severity::Warning, _)) => ("warn", "The cluster is running, but needs attention."),
-        None if recent.is_some() => ("good", "All is well."),
+        None if last_diagnosis.is_some() => ("good", "All is well."),
         None => ("", "All servers are healthy."),
     };
     let details = html! {
@@ -169,7 +170,7 @@ pub(super) fn render(overview: &Overview, diagnoses: &DiagnosisCache) -> Markup 
         }
         p.note {
             a href="/diagnosis" { "The diagnosis" } " of consumers, replication and filters "
-            @match recent.as_deref() {
+            @match last_diagnosis.as_deref() {
                 Some((ended_ms, _)) => { "ran " (age(*ended_ms)) "." }
                 None => { "is still running." }
             }

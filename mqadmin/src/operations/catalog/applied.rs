@@ -94,14 +94,18 @@ pub(crate) async fn wait_until_applied(
             return applied;
         }
     };
-    let wait = RevisionWaiter {
+    let waiter = RevisionWaiter {
         cx,
         target_revision,
         changed,
         deadline: Instant::now() + cx.common.timeout.unwrap_or(APPLY_TIMEOUT),
     };
     let sets = catalog.sets.iter().filter(|(_, set)| !set.is_retired());
-    let outcomes = join_all(sets.clone().map(|(name, set)| wait.wait_for_set(name, set))).await;
+    let outcomes = join_all(
+        sets.clone()
+            .map(|(name, set)| waiter.wait_for_set(name, set)),
+    )
+    .await;
     for ((name, set), not_applied) in sets.zip(outcomes) {
         match not_applied {
             None => applied.brokers.extend(set.master().cloned()),
@@ -173,7 +177,7 @@ impl RevisionWaiter<'_> {
                 return self.find_unapplied_entry(&report);
             }
             // Keep waiting for a slave that has no catalog yet. Its master follows the catalog, and the slave learns of
-            // it a moment later.
+            // the catalog a moment later.
             let will_follow = follows_catalog
                 || !report.is_master && report.standing == CatalogMembership::NoCatalog;
             if !will_follow || Instant::now() >= self.deadline {

@@ -13,6 +13,8 @@ use crate::failure::Failure;
 use crate::output::text;
 use crate::queries::catalog::{SetStatus, set_statuses};
 
+/// The fence is the only catalog entry of its kind, so its name is empty.
+const FENCE_NAME: &str = "";
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -25,7 +27,7 @@ pub(crate) enum Fence {
 /// Records in the catalog that the site is fenced (`Up`) or open (`Down`).
 ///
 /// Fails if `expected_id` is given and is not the catalog's id. Only the id tells the old site from the new one,
-/// because they have the same `--key` and cluster name, and may have had the same address.
+/// because both sites have the same `--key` and cluster name, and may have had the same address.
 pub(crate) async fn set_fence(
     cx: &Context,
     cluster: &str,
@@ -40,6 +42,7 @@ pub(crate) async fn set_fence(
                  addresses"
             )));
         }
+        // An urgent change may use the catalog's reserved space.
         edits.is_urgent = true;
         match fence {
             Fence::Up => {
@@ -47,10 +50,10 @@ pub(crate) async fn set_fence(
                     at_ms: text::now_ms(),
                     ..FenceEntry::default()
                 };
-                // The fence is the only entry of its kind, so its name is empty.
-                edits.set("", &content.get("")?.unwrap_or(new));
+                // An existing fence keeps its time.
+                edits.set(FENCE_NAME, &content.get(FENCE_NAME)?.unwrap_or(new));
             }
-            Fence::Down => edits.remove(Kind::Fence, ""),
+            Fence::Down => edits.remove(Kind::Fence, FENCE_NAME),
         }
         Ok(())
     })
@@ -80,7 +83,8 @@ fn why_behind(set: &SetStatus, version: &Version) -> Option<String> {
     let why = match &set.report {
         _ if set.state == Some(SetState::Retired) => return None,
         Ok(report) if report.applied.as_ref().is_some_and(is_current) => {
-            report.pending.get(&Kind::Fence.key(""))?.clone()
+            // The set has this version, so it is behind only if it lists the fence as not fully applied.
+            report.pending.get(&Kind::Fence.key(FENCE_NAME))?.clone()
         }
         Ok(report) => report
             .trouble

@@ -1,5 +1,5 @@
 //! `cluster init`: creates a cluster's catalog. The first catalog is merged from the settings of all sets, and each set
-//! is then admitted.
+//! is then *admitted*: its master is asked to follow that catalog.
 //!
 //! The same operation rebuilds a lost catalog from the sets' copies of it, or finishes an interrupted run. A catalog's
 //! version consists of a random id, which changes with each rebuild, and an increasing revision.
@@ -186,7 +186,9 @@ impl Init<'_> {
         let mut absent = BTreeSet::from_iter(snapshot.known_sets());
         for (key, value) in values {
             if let Some((Kind::Set, name)) = Kind::split(key) {
-                match SetEntry::decode(value).is_ok_and(|set| set.state == SetState::Retired) {
+                let is_retired =
+                    SetEntry::decode(value).is_ok_and(|set| set.state == SetState::Retired);
+                match is_retired {
                     true => absent.remove(name),
                     false => absent.insert(name),
                 };
@@ -312,6 +314,7 @@ impl InitSnapshot {
             .sets
             .iter()
             .filter(|set| set.applied_version().is_some());
+        // `max_by_key` returns the last of equal items.
         with_copy
             .rev()
             .max_by_key(|set| revision_of(set.applied_version()))
@@ -433,14 +436,14 @@ fn record_differences_from_copy(merge: &mut Merge, set: &Candidate) {
         name: CATALOG,
         values: &entries,
     };
-    let users = set
+    let user_keys = set
         .settings
         .own
         .keys()
         .chain(entries.keys())
         .filter(|key| is_user(key));
-    let copied = set.settings.copy.iter().map(|entry| &entry.key);
-    for key in BTreeSet::from_iter(copied.chain(users)) {
+    let copied_keys = set.settings.copy.iter().map(|entry| &entry.key);
+    for key in BTreeSet::from_iter(copied_keys.chain(user_keys)) {
         let Some(local) = SourceValue::at(set.source(), key) else {
             if is_user(key) {
                 merge.record_difference(
@@ -452,6 +455,7 @@ fn record_differences_from_copy(merge: &mut Merge, set: &Candidate) {
             continue;
         };
         match SourceValue::at(catalog, key).map(|shared| shared.describe_difference(&local)) {
+            // The catalog has an equivalent value.
             Some(None) => {}
             Some(Some(detail)) => merge.record_difference(key, detail, Some("taken from catalog")),
             None => {

@@ -67,6 +67,7 @@ impl Candidate {
                         "{broker_name} at {addr} knows no catalog: upgrade all brokers to mini-MQ 0.1.4 or later first"
                     )));
                 }
+                // A slave that does not answer causes only a warning.
                 Err(error) if error.code().is_none() && *id != 0 => cx.reach.warn(
                     unchecked_broker_warning(&format!("{broker_name} ({id}) at {addr}")),
                 ),
@@ -119,12 +120,12 @@ impl Candidate {
     /// the set or the catalog.
     ///
     /// A member may join again, in order to keep topics that the catalog has deleted. A set leaves a deletion pending
-    /// if it has stored messages of the topic since. The second join merges nothing, but makes the set skip such
-    /// deletions.
+    /// if it has stored messages of the topic after that deletion. The second join merges nothing, but makes the set
+    /// skip such deletions.
     pub(crate) async fn join(&self, cx: &Context, prefer: &[String]) -> Result<Joined, Failure> {
         let cluster = &self.master.cluster;
-        // If the set uses access control, the name servers must too, because the catalog will hold its passwords. An
-        // empty read with `needs_access_control` fails if they do not.
+        // If the set uses access control, the name servers must too, because the catalog will hold the set's passwords.
+        // An empty read with `needs_access_control` fails if they do not.
         if self.settings.report.checks_access {
             let mut empty_read = Read::default();
             empty_read.keys = Some(BTreeSet::new());

@@ -106,18 +106,21 @@ impl Merge {
         };
         for key in BTreeSet::from_iter(before.keys().chain(set.values.keys())) {
             match (SourceValue::at(catalog, key), SourceValue::at(set, key)) {
-                (Some(shared), Some(local)) if local.kind() == Some(Kind::User) => {
-                    if let Some(detail) = shared.describe_difference(&local) {
+                (Some(in_catalog), Some(local)) if local.kind() == Some(Kind::User) => {
+                    if let Some(detail) = in_catalog.describe_difference(&local) {
                         self.record_difference(key, detail, Some("the catalog's users stay"));
                     }
                 }
-                (Some(shared), Some(local)) => self.merge_existing(shared, local, prefer)?,
+                (Some(in_catalog), Some(local)) => {
+                    self.merge_existing(in_catalog, local, prefer)?
+                }
                 (None, Some(local)) => self.merge_local_only(local, prefer),
-                (Some(shared), None) if shared.affects(set.name)? => self.record_difference(
-                    key,
-                    format!("not at {}", set.name),
-                    Some("the set gets it"),
-                ),
+                (Some(in_catalog), None) if in_catalog.affects(set.name)? => self
+                    .record_difference(
+                        key,
+                        format!("not at {}", set.name),
+                        Some("the set gets it"),
+                    ),
                 _ => {}
             }
         }
@@ -152,19 +155,19 @@ impl Merge {
 
     fn merge_existing(
         &mut self,
-        shared: SourceValue<'_>,
+        in_catalog: SourceValue<'_>,
         local: SourceValue<'_>,
         prefer: &[String],
     ) -> Result<(), Failure> {
         if local.is_default_group() {
-            if let Some(detail) = shared.describe_difference(&local) {
+            if let Some(detail) = in_catalog.describe_difference(&local) {
                 self.record_difference(local.key, detail, Some("taken from catalog"));
             }
             return Ok(());
         }
-        let mut variants = [shared, local];
+        let mut variants = [in_catalog, local];
         // If the catalog already has a placement for this set, a different placement at the set is a conflict too.
-        if local.is_placed_topic() && shared.topic()?.sets.contains_key(local.source) {
+        if local.is_placed_topic() && in_catalog.topic()?.sets.contains_key(local.source) {
             variants = variants.map(|variant| SourceValue {
                 compared_set: Some(local.source),
                 ..variant
@@ -174,13 +177,9 @@ impl Merge {
             return Ok(());
         };
         let value = if local.is_placed_topic() {
-            let mut topic = shared.topic()?;
-            merge_topic(
-                &mut topic,
-                local.topic()?,
-                local.source,
-                winner.source == local.source,
-            );
+            let mut topic = in_catalog.topic()?;
+            let set_wins = winner.source == local.source;
+            merge_topic(&mut topic, local.topic()?, local.source, set_wins);
             topic.encode()
         } else {
             winner.value.clone()
@@ -413,6 +412,8 @@ mod tests {
 
     #[test]
     fn first_use_and_the_defaults_of_stock_tools_are_no_conflict() {
+        // One group at three sets: auto-created, changed by an operator, and changed by a tool that also writes a
+        // default value.
         let groups = [
             "{}",
             r#"{"retryMaxTimes":3}"#,
@@ -454,6 +455,7 @@ mod tests {
 
     #[test]
     fn a_joining_set_changes_only_its_own_placement() {
+        // `sets` maps each placement, "read queues,write queues,permission", to the sets that have it.
         let topic = |value| values(&[("topic/T", value)]);
         let local = topic(r#"{"sets":{"4,4,6":"b"}}"#);
         let merged = Some(topic(r#"{"sets":{"4,4,6":"b","8,8,6":"a"}}"#));

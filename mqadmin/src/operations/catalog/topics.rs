@@ -54,7 +54,7 @@ impl PlacedTopic {
         Ok(Some(Self {
             has_entry: placed.is_some(),
             configs_by_set: match placed {
-                Some(copies) => copies,
+                Some(configs) => configs,
                 None => read_auto_created(cx, &catalog, name).await,
             },
             denial,
@@ -210,7 +210,7 @@ pub(crate) async fn delete(
     Ok(applied)
 }
 
-/// The route drops a set when its master registers again.
+/// A set disappears from the topic's route when the set's master next registers with the name servers.
 async fn wait_for_route_removal(cx: &Context, catalog: &CatalogView, topic: &str) {
     while cx.admin.topic_route(topic).await.is_ok_and(|route| {
         route

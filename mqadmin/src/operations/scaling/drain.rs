@@ -48,7 +48,8 @@ impl Direction {
     /// Whether an ordered topic has the placements that this direction aims for: no write queues at `set` after a
     /// drain, and some after a resume.
     fn is_goal_reached(self, set: &str, placements: &Placements) -> bool {
-        placements.get(set).is_some_and(|at_set| at_set.write > 0) == (self == Self::Resume)
+        let has_write_queues = placements.get(set).is_some_and(|at_set| at_set.write > 0);
+        has_write_queues == (self == Self::Resume)
     }
 }
 
@@ -80,21 +81,21 @@ pub(crate) async fn drain_or_resume(
         session.warn_of_obstacle(&moves).await;
         return Ok(moves);
     }
-    let undo = match direction {
+    let undo_command = match direction {
         Direction::Drain => format!("broker resume {set}"),
         Direction::Resume => format!("broker drain {set}"),
     };
-    let with_undo_hint = |failure| session.with_paused_topics(failure, &undo);
+    let with_undo_hint = |failure| session.with_paused_topics(failure, &undo_command);
     execute_moves(session, set, direction, &moves)
         .await
         .map_err(with_undo_hint)?;
     if direction == Direction::Drain {
         // Plan again: the set accepted new topics until its state became draining.
-        let late = plan(session, set, direction).await?;
-        execute_moves(session, set, direction, &late)
+        let late_moves = plan(session, set, direction).await?;
+        execute_moves(session, set, direction, &late_moves)
             .await
             .map_err(with_undo_hint)?;
-        moves.extend(late);
+        moves.extend(late_moves);
     }
     Ok(moves)
 }
@@ -173,11 +174,11 @@ async fn plan(
             .wait_until_applied(&stopped_alternative_sets(session, set, &snapshot), &[])
             .await?;
     }
-    let others = snapshot
+    let other_active_sets = snapshot
         .running
         .keys()
         .filter(|other| *other != set && session.is_active(other));
-    let queues_at = |set| {
+    let write_queues_at = |set| {
         snapshot
             .topics
             .values()
@@ -190,8 +191,8 @@ async fn plan(
         set,
         direction,
         snapshot: &snapshot,
-        write_queues_by_set: others
-            .map(|other| (other.as_str(), queues_at(other)))
+        write_queues_by_set: other_active_sets
+            .map(|other| (other.as_str(), write_queues_at(other)))
             .collect(),
     };
     let mut moves = Vec::new();
@@ -258,8 +259,8 @@ impl Planner<'_> {
             return Ok(None);
         }
         // If the topic is paused, the move continues the interrupted run's resize, and keeps its `from` and its step.
-        let mut change = TopicMove::new(session, topic, entry, to, pauses)?;
-        let resize = &mut change.resize;
+        let mut topic_move = TopicMove::new(session, topic, entry, to, pauses)?;
+        let resize = &mut topic_move.resize;
         resize.for_set = Some(set.to_owned());
         // If the interrupted run went in the opposite direction, undo it: the step `Aborting` makes the move end at
         // `from`, the placements before that run.
@@ -292,7 +293,7 @@ impl Planner<'_> {
                     .insert(set.to_owned(), Placement { write, ..at_set });
             }
         }
-        Ok(Some(change))
+        Ok(Some(topic_move))
     }
 
     /// Whether draining or resuming the set changes the queue to which producers map a key of this topic.
@@ -329,14 +330,14 @@ impl Planner<'_> {
         at_set: Placement,
         placements: &mut Placements,
     ) -> Result<(), Failure> {
-        let emptiest = self
+        let best_set = self
             .write_queues_by_set
             .iter_mut()
             .min_by_key(|(other, queues)| {
                 let is_unfit = !self.snapshot.running[**other].can_host(topic, entry);
                 (is_unfit, placements.contains_key(**other), **queues)
             });
-        let (other, queues) = emptiest.ok_or_else(|| no_other_set(self.set))?;
+        let (other, queues) = best_set.ok_or_else(|| no_other_set(self.set))?;
         *queues += i64::from(at_set.write);
         let read = placements
             .get(*other)

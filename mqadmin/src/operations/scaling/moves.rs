@@ -147,7 +147,7 @@ impl TopicMove {
         })
     }
 
-    /// The write queues to which producers are to map keys after the move.
+    /// The write queues to which producers are to map message keys after the move.
     fn key_mapping(&self, session: &Session<'_>) -> KeyMapping<'_> {
         let Resize {
             from, to, for_set, ..
@@ -398,11 +398,11 @@ impl Session<'_> {
                 .iter()
                 .filter(|topic_move| topic_move.grows() && !topic_move.base_entry.is_paused()),
         );
-        let topics = self
+        let broadcast_topics = self
             .retry(async || self.unconsumed(&growing).await)
             .await?
             .broadcast_topics;
-        growing.retain(|topic_move| topics.contains(&topic_move.topic));
+        growing.retain(|topic_move| broadcast_topics.contains(&topic_move.topic));
         if growing.is_empty() {
             return Ok(());
         }
@@ -425,7 +425,7 @@ impl Session<'_> {
         .await?;
         self.wait_until_applied(
             &sets_of(moves),
-            &Vec::from_iter(topics.iter().map(String::as_str)),
+            &Vec::from_iter(broadcast_topics.iter().map(String::as_str)),
         )
         .await?;
         // A RocketMQ consumer rebalances up to 20 s after it has fetched its route, so wait twice as long as for
@@ -538,17 +538,18 @@ impl Session<'_> {
         Ok(lag)
     }
 
-    /// Counts unconsumed messages at the topics' old sets. Aborted moves are skipped, because each key returns to its
-    /// old queue.
+    /// Counts unconsumed messages at the topics' old sets. Aborted moves are skipped, because each message key returns
+    /// to its old queue.
     async fn unconsumed(&self, moves: &[&TopicMove]) -> Result<Remains, Failure> {
-        // For each set: its topics, each with the first queue id to count. 0 counts all queues.
+        // For each set: its topics, each with the first queue id to count.
+        let first_queue_id = 0;
         let mut by_set = BTreeMap::<&str, BTreeMap<String, i32>>::new();
         for topic_move in moves.iter().filter(|topic_move| !topic_move.aborts()) {
             for set in topic_move.resize.from.keys() {
                 by_set
                     .entry(set)
                     .or_default()
-                    .insert(topic_move.topic.clone(), 0);
+                    .insert(topic_move.topic.clone(), first_queue_id);
             }
         }
         let mut all = Remains::default();

@@ -35,12 +35,12 @@ pub(super) async fn reopen(session: &Session<'_>, set: &str) -> Result<(), Failu
     let mut placements = BTreeMap::new();
     for (topic, entry) in session.all::<TopicEntry>()? {
         // The broker counts some messages without reading them, and so cannot name their topic.
-        let may_belong =
+        let may_be_of_topic =
             |item: &RemainingMessages| item.topic.as_ref().is_none_or(|name| *name == topic);
         // The topic was once at this set (`left`), and may have abandoned messages there. As a first guess of its queue
         // count there, take its largest count at another set.
         if entry.left.contains(set)
-            && abandoned.iter().any(may_belong)
+            && abandoned.iter().any(may_be_of_topic)
             && let Some(largest_placement) = entry.sets.values().max_by_key(|other| other.read)
         {
             let read =
@@ -97,14 +97,14 @@ async fn find_covering_queue_count(
     mut queues: i32,
 ) -> Result<i32, Failure> {
     while queues < MAX_QUEUES {
-        let beyond = count_remains(
+        let in_higher_queues = count_remains(
             session,
             set,
             Some(BTreeMap::from([(topic.to_owned(), queues)])),
         )
         .await?;
         // Items without a topic are ignored, because every query returns them.
-        if beyond.iter().all(|item| item.topic.is_none()) {
+        if in_higher_queues.iter().all(|item| item.topic.is_none()) {
             break;
         }
         queues = MAX_QUEUES.min(2 * queues);

@@ -112,8 +112,8 @@ pub(crate) async fn resize_to(
                 .iter()
                 .map(|(set, topic)| (set.clone(), Placement::of(topic))),
         );
-        // `true`: pause sends during the switch.
-        TopicMove::new(session, topic, entry, to, true)
+        let pauses_sends = true;
+        TopicMove::new(session, topic, entry, to, pauses_sends)
     });
     resized
         .await?
@@ -130,9 +130,9 @@ async fn plan_and_run(
 ) -> Result<Resized, Failure> {
     // Wait until the topic's masters are up and have applied the catalog. Whether the topic is ordered depends on how
     // its groups consume, which only a running master can report.
-    let known = session.get::<TopicEntry>(topic)?.unwrap_or_default();
+    let cached_entry = session.get::<TopicEntry>(topic)?.unwrap_or_default();
     session
-        .wait_until_applied(&known.sets.keys().map(String::as_str).collect(), &[])
+        .wait_until_applied(&cached_entry.sets.keys().map(String::as_str).collect(), &[])
         .await?;
     let snapshot = TopicsSnapshot::take(session).await?;
     let entry = snapshot
@@ -179,13 +179,13 @@ async fn undo_own_pause(session: &Session<'_>, topic: &str, failure: Failure) ->
 }
 
 fn warn_if_priority_count_changes(topic: &str, entry: &TopicEntry, to: &Placements) {
-    let count = |sets: &Placements| {
+    let priority_count = |sets: &Placements| {
         sets.values()
             .map(|placement| placement.write)
             .max()
             .unwrap_or(0)
     };
-    let (old, new) = (count(&entry.sets), count(to));
+    let (old, new) = (priority_count(&entry.sets), priority_count(to));
     if old != new
         && entry
             .attributes
@@ -209,7 +209,8 @@ pub(crate) async fn abort(session: &Session<'_>, topic: &str) -> Result<Resized,
     if resize.for_set.is_some() {
         return Err(paused_error(topic, resize));
     }
-    let mut change = TopicMove::new(session, topic, &entry, resize.to.clone(), true)?;
+    let pauses_sends = true;
+    let mut change = TopicMove::new(session, topic, &entry, resize.to.clone(), pauses_sends)?;
     change.resize.step = ResizeStep::Aborting;
     // In the step `Closed`, sends are paused but no queue has changed, so ending the pause is enough.
     if resize.step == ResizeStep::Closed && !session.cx.dry_run {
@@ -218,7 +219,7 @@ pub(crate) async fn abort(session: &Session<'_>, topic: &str) -> Result<Resized,
             .await?;
         if session
             .get::<TopicEntry>(topic)?
-            .is_some_and(|now| !now.is_paused() && now.sets == entry.sets)
+            .is_some_and(|current| !current.is_paused() && current.sets == entry.sets)
         {
             return Ok(Resized {
                 change,
@@ -334,10 +335,11 @@ async fn remove_old_queues(
         .retry(async || {
             let mut remains = Vec::new();
             for (set, placement) in switched.iter() {
-                let kept = change.target().get(set).map_or(0, |kept| kept.read);
-                if kept < placement.read {
+                let first_old_queue = change.target().get(set).map_or(0, |target| target.read);
+                if first_old_queue < placement.read {
                     let mut query = RemainsQuery::default();
-                    query.first_queues = Some(BTreeMap::from([(change.topic.clone(), kept)]));
+                    query.first_queues =
+                        Some(BTreeMap::from([(change.topic.clone(), first_old_queue)]));
                     remains.extend(session.remaining_messages(set, &query).await?.items);
                 }
             }

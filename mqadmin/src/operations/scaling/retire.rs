@@ -23,7 +23,8 @@ pub(crate) async fn retire(
     // If the set has no master, its messages cannot be counted, so the user must give `--abandon all`. This command
     // then drains the set too, without waiting for it to respond.
     if !session.masters().await?.contains_key(set) {
-        if !was_retired && abandoned.len() < RemainsKind::ALL.len() {
+        let abandons_all = abandoned.len() >= RemainsKind::ALL.len();
+        if !was_retired && !abandons_all {
             return Err(Failure::Unreached(format!(
                 "set {set} has no master that could tell what is left: start it, or give up its messages with \
                  --abandon all"
@@ -57,6 +58,7 @@ pub(crate) async fn retire(
         remains = count_remains(session, set).await?;
     }
     if let Err(failure) = ensure_all_abandoned(set, &remains, abandoned) {
+        // Undo the retirement, if this run or an earlier one has recorded it.
         write_state(session, set, SetState::Draining).await?;
         return Err(failure);
     }
@@ -64,8 +66,8 @@ pub(crate) async fn retire(
     Ok(remains)
 }
 
-/// Fails unless the drain has finished: the set is sealed, no resize has paused one of its topics, and another active
-/// set can take the sends of each topic.
+/// Fails unless the drain has finished: the set is `sealed` (it refuses new messages), no resize has paused one of its
+/// topics, and another active set can take the sends of each topic.
 fn check_drained(session: &Session<'_>, set: &str) -> Result<(), Failure> {
     let undrained = |why: String| {
         Err(Failure::Refused(format!(

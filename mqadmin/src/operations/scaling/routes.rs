@@ -18,6 +18,8 @@ use crate::failure::Failure;
 use crate::operations::order_config::{OtherSets, WriteQueues, with_queues};
 
 const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
+/// Asking for this topic's route tests whether a name server serves routes. The answer "not found" counts as success.
+const PROBE_TOPIC: &str = "";
 
 /// By topic.
 pub(super) type OrderConfigs = BTreeMap<String, String>;
@@ -41,11 +43,10 @@ impl KeyMapping<'_> {
     }
 }
 
-/// Fails unless every name server serves routes. The probe asks for the route of the empty topic name, and "not found"
-/// counts as success.
+/// Fails unless every name server serves routes.
 pub(super) async fn check_name_servers(session: &Session<'_>) -> Result<(), Failure> {
     for server in name_servers(session).await {
-        route_at(session, &server, "").await?;
+        route_at(session, &server, PROBE_TOPIC).await?;
     }
     Ok(())
 }
@@ -164,7 +165,7 @@ async fn route_at(
 async fn working_name_servers(session: &Session<'_>) -> Result<Vec<String>, Failure> {
     let (mut working, mut failures) = (Vec::new(), Vec::new());
     for server in name_servers(session).await {
-        match route_at(session, &server, "").await {
+        match route_at(session, &server, PROBE_TOPIC).await {
             Ok(_) => working.push(server),
             Err(failure) if failure.is_denied() => return Err(failure),
             Err(failure) => {
@@ -182,7 +183,7 @@ async fn working_name_servers(session: &Session<'_>) -> Result<Vec<String>, Fail
     }
 }
 
-/// The addresses of the given name servers, and of the peers that they report (as `ID-ADDRESS;...`).
+/// The addresses of the command line's name servers, and of the peers that they report (as `ID-ADDRESS;...`).
 async fn name_servers(session: &Session<'_>) -> BTreeSet<String> {
     let mut servers = BTreeSet::from_iter(session.cx.admin.name_servers());
     let mut peers = BTreeSet::new();

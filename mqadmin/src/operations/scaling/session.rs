@@ -94,6 +94,7 @@ pub(super) fn not_yet<T>(why: String) -> Result<T, Failure> {
 impl<'c> Session<'c> {
     pub(crate) async fn begin(cx: &'c Context, args: &'c ScalingArgs) -> Result<Self, Failure> {
         let cluster = match &args.cluster {
+            // Listing the brokers fails if the cluster is unknown.
             Some(cluster) => cx
                 .list_brokers(Some(cluster))
                 .await
@@ -205,6 +206,7 @@ impl<'c> Session<'c> {
             for proposal in &proposals {
                 match self.client.propose(proposal).await {
                     Ok(_) => {}
+                    // The next attempt rereads the catalog, and so sees which edits are still missing.
                     Err(refusal)
                         if matches!(refusal.reason, Reason::Conflict | Reason::Uncertain) =>
                     {
@@ -261,8 +263,8 @@ impl<'c> Session<'c> {
     ) -> Result<(), Failure> {
         report::warn(&format!("waiting {} s for {purpose}", time.as_secs()));
         let started = Instant::now();
-        while let Some(left) = time.checked_sub(started.elapsed()) {
-            tokio::time::sleep(left.min(MAX_BACKOFF)).await;
+        while let Some(time_left) = time.checked_sub(started.elapsed()) {
+            tokio::time::sleep(time_left.min(MAX_BACKOFF)).await;
             self.refresh().await?;
         }
         Ok(())
@@ -296,7 +298,7 @@ impl<'c> Session<'c> {
         sets: &BTreeSet<&str>,
         topics: &[&str],
     ) -> Result<(), Failure> {
-        let target = self.content.borrow().version.clone();
+        let target_version = self.content.borrow().version.clone();
         for set in sets.iter().filter(|set| !self.is_skipped(set)) {
             self.retry(async || {
                 let report = self
@@ -305,7 +307,7 @@ impl<'c> Session<'c> {
                     .catalog_standing(&self.master(set).await?)
                     .await?;
                 let has_revision = report.applied.is_some_and(|applied| {
-                    applied.id == target.id && applied.revision >= target.revision
+                    applied.id == target_version.id && applied.revision >= target_version.revision
                 });
                 if !(report.is_master && report.is_caught_up && has_revision) {
                     let why = report

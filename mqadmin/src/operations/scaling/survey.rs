@@ -45,7 +45,7 @@ impl TopicsSnapshot {
                     }
                 }
                 // The catalog's entries replace those built from the masters' answers.
-                snapshot.topics.extend(session.all()?);
+                snapshot.topics.extend(session.all::<TopicEntry>()?);
                 Ok(snapshot)
             })
             .await
@@ -68,8 +68,8 @@ impl TopicsSnapshot {
         addr: &str,
     ) -> Result<(), Failure> {
         let admin = &session.cx.admin;
-        // Brokers create these three topics themselves. `has_placements` excludes the other system topics, and the
-        // retry and dead-letter topics.
+        // Brokers create a topic named after their set, one named after their cluster, and a reply topic.
+        // `has_placements` excludes the other system topics, and the retry and dead-letter topics.
         let system_topics = [&set, &session.cluster, &name::reply_topic(&session.cluster)];
         for (name, topic) in admin.full_topics(addr).await?.topic_config_table {
             if has_placements(&name) && !system_topics.contains(&&name) {

@@ -62,25 +62,26 @@ impl Sources<'_> {
     /// Creates a set without nodes for each set name that any source knows. The election state names no cluster, so a
     /// set known only from there has an empty cluster name.
     fn empty_sets(&self) -> Vec<BrokerSet> {
-        let mut clusters = BTreeMap::from_iter(
+        let mut cluster_by_set = BTreeMap::from_iter(
             self.election_state
                 .replicas_info_table
                 .keys()
                 .map(|set| (set, "")),
         );
-        clusters.extend(
+        cluster_by_set.extend(
             self.deployments()
                 .map(|deployment| (&deployment.set, deployment.cluster.as_str())),
         );
         for (cluster, sets) in &self.topology.info.cluster_addr_table {
-            clusters.extend(sets.iter().map(|set| (set, cluster.as_str())));
+            cluster_by_set.extend(sets.iter().map(|set| (set, cluster.as_str())));
         }
-        let mut sets = Vec::from_iter(clusters.into_iter().map(|(name, cluster)| BrokerSet {
-            cluster: cluster.to_owned(),
-            name: name.clone(),
-            nodes: Vec::new(),
-            has_closed_routes: false,
-        }));
+        let mut sets =
+            Vec::from_iter(cluster_by_set.into_iter().map(|(name, cluster)| BrokerSet {
+                cluster: cluster.to_owned(),
+                name: name.clone(),
+                nodes: Vec::new(),
+                has_closed_routes: false,
+            }));
         sets.sort_by(|a, b| a.cluster.cmp(&b.cluster));
         sets
     }
@@ -103,7 +104,7 @@ impl Sources<'_> {
         // Take the longest `--peers` list: the lists differ while a set grows or shrinks. A peer's position is its
         // broker id.
         let longest_list = deployments
-            .max_by_key(|list| list.peers.len())
+            .max_by_key(|deployment| deployment.peers.len())
             .unwrap_or_default();
         for (id, peer) in (0..).zip(&longest_list.peers) {
             let name_server = self
@@ -147,13 +148,13 @@ fn add_members_from_election_state(set: &mut BrokerSet, elected: &ReplicasInfo) 
 /// position of its address in `--peers`.
 fn matching_node_addr<'s>(set: &'s BrokerSet, list: &Deployment, id: i64) -> Option<&'s str> {
     let id_of = |node: &Node| {
-        let listed = (0..)
+        let entry_in_peers = (0..)
             .zip(&list.peers)
             .find(|(_, peer)| peer.broker == node.addr());
         let reported_id = node.deployment().map(|deployment| deployment.id);
         reported_id
             .or(node.membership.map(|member| member.id))
-            .or(listed.map(|(id, _)| id))
+            .or(entry_in_peers.map(|(id, _)| id))
     };
     // A node whose `peer` is set has matched an earlier entry.
     let unmatched_with_id = |id| {

@@ -58,15 +58,18 @@ impl ClusterState {
         let (registered, name_servers, proxies) =
             tokio::join!(read_nodes, NameServer::read_all(cx), proxy_states(cx));
         let (topology, nodes) = registered?;
-        let with_leader = name_servers
+        let servers_with_leader = name_servers
             .iter()
             .filter(|server| server.elections == Elections::HasLeader);
-        let with_leader = Vec::from_iter(with_leader.map(|server| server.addr.clone()));
+        let addrs_with_leader =
+            Vec::from_iter(servers_with_leader.map(|server| server.addr.clone()));
         let (election_state, filter_servers) = if lack_majority(&name_servers) {
             (BrokerReplicasInfo::default(), Vec::new())
         } else {
-            let (election_state, filter_servers) =
-                tokio::join!(elected_sets(cx, &with_leader), filter_server_states(cx));
+            let (election_state, filter_servers) = tokio::join!(
+                elected_sets(cx, &addrs_with_leader),
+                filter_server_states(cx)
+            );
             (election_state.unwrap_or_default(), filter_servers)
         };
         let sources = members::Sources {
@@ -117,7 +120,8 @@ impl ClusterState {
                 .filter(|server| !server.can_vote())
                 .count()
         };
-        total.checked_sub(lost + total / 2 + 1)
+        let majority = total / 2 + 1;
+        total.checked_sub(lost + majority)
     }
 }
 

@@ -139,11 +139,12 @@ impl Node {
     /// Whether the node has a name server that cannot vote. A name server that was not queried is assumed to vote as
     /// long as its node is running.
     pub(super) fn has_lost_vote(&self) -> bool {
-        self.name_server_addr().is_some()
-            && !self
-                .name_server
+        let can_vote = || {
+            self.name_server
                 .as_ref()
                 .map_or(self.is_running(), NameServer::can_vote)
+        };
+        self.name_server_addr().is_some() && !can_vote()
     }
 
     pub(crate) fn problems(&self) -> impl Iterator<Item = &Problem> {

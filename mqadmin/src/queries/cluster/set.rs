@@ -59,20 +59,20 @@ impl BrokerSet {
         &mut self.nodes[index]
     }
 
-    /// Sets `has_closed_routes` from the route of the topic that brokers create under their set's name. Skips a
-    /// draining or retired set, which is read-only on purpose.
+    /// Updates `has_closed_routes` from the route of the topic that is named after the set, which brokers create with
+    /// `brokerTopicEnable`. Skips a draining or retired set, which is read-only on purpose.
     pub(super) async fn check_routes(&mut self, cx: &Context, topology: &Topology) {
         let is_active = |catalog: &CatalogView| {
             catalog
                 .state_of(&self.name)
                 .is_none_or(|state| state == SetState::Active)
         };
-        let is_open = |master: &Node| {
+        let accepts_messages = |master: &Node| {
             master.broker.state.is_healthy()
                 && master.has_setting("brokerTopicEnable", "true")
                 && perm::is_writable(number(&master.config, "brokerPermission") as i32)
         };
-        if self.master().is_some_and(is_open)
+        if self.master().is_some_and(accepts_messages)
             && topology.catalogs.iter().all(is_active)
             && let Ok(route) = cx.admin.topic_route(&self.name).await
         {

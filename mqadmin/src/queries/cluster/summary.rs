@@ -157,9 +157,9 @@ impl ClusterState {
             None => {
                 // The set must keep as many healthy members as a send needs, and the name servers must keep their
                 // majority to elect a master.
-                let members = set.nodes.iter().filter(|node| node.is_dependable()).count();
-                let spare_members =
-                    members.saturating_sub(required.max(1 + usize::from(needs_slave)));
+                let healthy_members = set.nodes.iter().filter(|node| node.is_dependable()).count();
+                let needed_members = required.max(1 + usize::from(needs_slave));
+                let spare_members = healthy_members.saturating_sub(needed_members);
                 SendAvailability::Survives {
                     losses: spare_members.min(self.tolerable_voter_failures().unwrap_or(0)),
                 }
@@ -187,8 +187,8 @@ fn master_send_problem(master: &Node) -> Option<SendAvailability> {
     } else if master.failure(ProblemKind::Sends).is_some() {
         SendAvailability::Refused(format!("the master {name} reports a problem"))
     } else if broker.is_disk_full() {
-        // The broker has not reported a full disk, so this is a guess from the disk's usage. An Apache RocketMQ broker
-        // reports only the usage.
+        // Unlike `master.is_disk_full()` above, this also guesses from the disk's usage, which is all that an Apache
+        // RocketMQ broker reports.
         SendAvailability::MayFail("the master's disk is nearly full")
     } else if is_unready || master.failure(ProblemKind::Server).is_some() {
         SendAvailability::MayFail("the master reports a problem")

@@ -25,7 +25,8 @@ pub(super) async fn examine(
         // Brokers of RocketMQ and of earlier releases have no archive.
         let Ok(status) = answer else { continue };
         check_archive_error(node, &status, findings);
-        if address.id == 0 {
+        let is_master = address.id == 0;
+        if is_master {
             findings.extend(gap_findings(address, &status));
             let master = masters.iter().find(|master| master.address == address);
             archives.extend(master.map(|master| (master, status)));
@@ -88,17 +89,17 @@ fn check_retention_differences(
     let mut retentions: BTreeMap<(&str, &str), BTreeMap<&str, i64>> = BTreeMap::new();
     for (Master { address, .. }, status) in masters {
         for topic in &status.topics {
-            let of_topic = retentions
+            let hours_by_broker = retentions
                 .entry((&address.cluster, &topic.topic))
                 .or_default();
-            of_topic.insert(&address.broker_name, topic.hours);
+            hours_by_broker.insert(&address.broker_name, topic.hours);
         }
     }
     // Skip retry topics: each broker sets their retention only when it stores their first message.
     retentions.retain(|(_, topic), _| !topic.starts_with(minimq_protocol::name::RETRY_PREFIX));
     for ((cluster, topic), mut hours) in retentions {
-        // The archive status omits a topic that has no retention attribute at that broker, so the broker's default
-        // applies.
+        // The archive status omits a topic that has no retention attribute at that broker. The broker's default,
+        // `local_hours`, applies to such a topic.
         for (
             Master {
                 address, topics, ..

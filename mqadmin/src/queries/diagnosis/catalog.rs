@@ -84,14 +84,14 @@ async fn examine_at_leader(
 ) -> Result<(), Failure> {
     let client = catalog_client(&cx.admin, &catalog.cluster);
     // The leader waits up to `LAG_TIMEOUT_MS` for these sets to apply the latest change, and reports those that do not.
-    let running = state.sets.iter().filter(|set| {
+    let running_sets = state.sets.iter().filter(|set| {
         catalog.state_of(&set.name).is_some()
             && set.master().is_some()
             && !causes::is_halted_by_lost_nodes(state, set)
     });
     let mut query = StatusQuery::default();
     query.wait_ms = LAG_TIMEOUT_MS;
-    query.sets = running.map(|set| set.name.clone()).collect();
+    query.sets = running_sets.map(|set| set.name.clone()).collect();
     let status = client.status(&query).await?;
     for set in status.lagging {
         findings.push(finding(

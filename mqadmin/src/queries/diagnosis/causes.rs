@@ -83,10 +83,11 @@ pub(super) fn forced_election(set: &BrokerSet) -> Option<String> {
     let best = running()
         .filter(|node| node.broker.stats.is_ok())
         .max_by_key(|node| (epoch(node), node.broker.log_end()));
+    let node_to_elect = best.filter(|_| needs_forcing)?;
     Some(format!(
         "No running member is known to have all acknowledged messages. If the other is gone for good, `mqadmin broker \
          elect {} --force` goes on with the newest log, and loses what that lacks",
-        best.filter(|_| needs_forcing)?.addr()
+        node_to_elect.addr()
     ))
 }
 
@@ -117,8 +118,9 @@ mod tests {
             "10.0.0.1:9876",
             "10.0.0.1:9876",
         ];
-        let at = |server| finding(Severity::Error, KIND_UNHEALTHY, server, "full", "make room");
-        let merged = merge_shared(servers.map(at).into());
+        let finding_at =
+            |server| finding(Severity::Error, KIND_UNHEALTHY, server, "full", "make room");
+        let merged = merge_shared(servers.map(finding_at).into());
         let subjects = Vec::from_iter(merged.iter().map(|finding| &finding.subject));
         assert_eq!(subjects, ["110.0.0.1:9876, 10.0.0.1:9876"]);
     }

@@ -68,6 +68,7 @@ mod tests {
                 "[ 0 days, 0 hours, 1 minutes, 40 seconds ]".to_owned(),
             ),
         ]);
+        // The broker's clock shows its start time plus 100 s: 1_000_100_000 ms.
         assert_eq!(clock_difference_s(&stats, 1_000_100_000), Some(0));
         assert_eq!(clock_difference_s(&stats, 1_000_040_000), Some(60));
         assert_eq!(clock_difference_s(&BTreeMap::new(), 0), None);

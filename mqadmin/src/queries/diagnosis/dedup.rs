@@ -29,20 +29,21 @@ pub(super) fn examine(masters: &[Master<'_>], findings: &mut Vec<Finding>) {
         if window_by_set.len() < 2 || window_by_set.values().all(Option::is_none) {
             continue;
         }
-        let names: Vec<&str> = window_by_set.keys().copied().collect();
+        let set_names: Vec<&str> = window_by_set.keys().copied().collect();
         findings.push(finding(
             Severity::Warning,
             "dedup on several sets",
-            format!("topic {topic} has dedup.window, and takes messages at {}", names.join(", ")),
+            format!("topic {topic} has dedup.window, and takes messages at {}", set_names.join(", ")),
             "after a timeout, RocketMQ's classic producers try another broker set, which stores a duplicate; the proxy \
              and mini-MQ's client stay with one set",
             format!(
                 "if classic producers send to it, let them use a queue selector, or leave the topic writable at one \
                  set only: `mqadmin topic alter {} --set perm=4 -b {}` closes one",
-                text::quoted(topic), names[1]
+                text::quoted(topic), set_names[1]
             ),
         ));
-        if window_by_set.values().min() != window_by_set.values().max() {
+        let windows_differ = window_by_set.values().min() != window_by_set.values().max();
+        if windows_differ {
             let windows: Vec<String> = window_by_set
                 .iter()
                 .map(|(set, window)| format!("{} at {set}", window.map_or("none", String::as_str)))

@@ -103,13 +103,12 @@ async fn compare_attachments(
         .brokers_of(&attachment.topic)
         .await
         .unwrap_or_default();
-    // The difference is an error if it affects messages now: the variants differ, or a broker of the topic lacks the
-    // attachment.
-    let (severity, why) = match variants.len() > 1
+    // Either the masters have different attachments, or a broker of the topic has none.
+    let affects_messages_now = variants.len() > 1
         || topic_brokers
             .iter()
-            .any(|(name, _)| !holders.contains(&&**name))
-    {
+            .any(|(name, _)| !holders.contains(&&**name));
+    let (severity, why) = match affects_messages_now {
         true => (
             Severity::Error,
             "which messages the group gets depends on the broker",

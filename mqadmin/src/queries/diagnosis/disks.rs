@@ -82,6 +82,7 @@ mod tests {
     use crate::connection::context::BrokerAddress;
     use crate::queries::health::Health;
 
+    /// `used` is a fraction of the disk. `limit` is a fraction or a percentage: 0.90 by default, and 100 for no limit.
     fn node(used: &str, limit: Option<&str>) -> Node {
         let mut node = Node::absent(BrokerAddress {
             cluster: "c".into(),

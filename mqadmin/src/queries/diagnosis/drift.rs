@@ -121,7 +121,7 @@ impl DriftCategory {
         let mut first_seen = BTreeMap::new();
         for (set, table) in sets.iter().zip(tables) {
             for (name, actual) in table.iter().flatten() {
-                let (first, expected) = *first_seen.entry(name).or_insert((set, actual));
+                let (first_set, expected) = *first_seen.entry(name).or_insert((set, actual));
                 let describe = |key: &String| {
                     format!(
                         "{key} is {} and {}",
@@ -137,7 +137,7 @@ impl DriftCategory {
                 let subject = format!(
                     "{} {name} at {} and {}: {}",
                     self.noun,
-                    first.broker_name,
+                    first_set.broker_name,
                     set.broker_name,
                     differences.join("; ")
                 );
@@ -249,6 +249,7 @@ mod tests {
 
     #[test]
     fn a_remedy_names_cluster_alter_only_for_a_key_that_it_takes() {
+        // `maxMessageSize` is in `CLUSTER_KEYS`, and `messageDelayLevel` is not.
         let values = [Value::from(1), Value::from(2)];
         let remedy = |key| BROKER_CONFIG.remedy("c", key, values.each_ref().map(Some));
         assert!(remedy("maxMessageSize").contains("cluster alter -c c --set maxMessageSize=2"));

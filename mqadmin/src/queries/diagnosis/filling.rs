@@ -9,10 +9,10 @@ use crate::output::text;
 use crate::queries::cluster::Node;
 use crate::queries::disk::Forecast;
 
-/// A growing topic is reported once it takes 1/`WARNING_PARTS` of the space available to the log.
-const WARNING_PARTS: u64 = 4;
-/// The suggested quota is 1/`QUOTA_PARTS` of that space, or the topic's current size if that is larger.
-const QUOTA_PARTS: u64 = 2;
+/// A growing topic is reported once it takes 1/`WARNING_DIVISOR` of the space available to the log.
+const WARNING_DIVISOR: u64 = 4;
+/// The suggested quota is 1/`QUOTA_DIVISOR` of that space, or the topic's current size if that is larger.
+const QUOTA_DIVISOR: u64 = 2;
 
 pub(super) async fn examine(
     cx: &Context,
@@ -31,7 +31,7 @@ pub(super) async fn examine(
 
 async fn filling_topics(cx: &Context, master: &Master<'_>, forecast: Forecast) -> Vec<Finding> {
     let capacity = forecast.log_bytes.saturating_add(forecast.room_bytes);
-    let threshold = capacity / WARNING_PARTS;
+    let threshold = capacity / WARNING_DIVISOR;
     // A full disk (`room_bytes == 0`) has a finding of its own.
     if forecast.log_bytes < threshold
         || forecast.room_bytes == 0
@@ -49,7 +49,8 @@ async fn filling_topics(cx: &Context, master: &Master<'_>, forecast: Forecast) -
         let bytes = (usage.bytes + usage.purged_bytes).unsigned_abs();
         let quota = LOG_BYTES.number_in(&master.topics.get(&topic)?.extras.attributes);
         let is_limited = quota.is_some_and(|quota| quota.unsigned_abs() < capacity);
-        (bytes >= threshold && usage.rate > 0.0 && !is_limited).then(|| {
+        let is_growing = usage.rate > 0.0;
+        (bytes >= threshold && is_growing && !is_limited).then(|| {
             finding(
                 Severity::Warning,
                 "topic fills the disk",
@@ -66,7 +67,7 @@ async fn filling_topics(cx: &Context, master: &Master<'_>, forecast: Forecast) -
                 format!(
                     "let only this topic's sends be refused: `mqadmin quota set topic {} log.bytes={}`",
                     text::quoted(&topic),
-                    bytes.max(capacity / QUOTA_PARTS)
+                    bytes.max(capacity / QUOTA_DIVISOR)
                 ),
             )
         })

@@ -69,8 +69,8 @@ pub(super) async fn examine(
     let stuck = stuck::examine(cx, &groups, &reports, &received, limits).await;
     // A stuck group also falls behind. Skip its lag, so that the cause is reported only once.
     let stuck_groups = BTreeSet::from_iter(stuck.iter().filter_map(|found| found.group.as_ref()));
-    let others = lags.iter().filter(|lag| !stuck_groups.contains(&lag.group));
-    findings.extend(others.filter_map(|lag| find_lag_problem(lag, limits.late_after())));
+    let other_lags = lags.iter().filter(|lag| !stuck_groups.contains(&lag.group));
+    findings.extend(other_lags.filter_map(|lag| find_lag_problem(lag, limits.late_after())));
     findings.extend(stuck);
     if state.sets.iter().all(|set| set.master().is_some()) {
         check_subscribed_topics(cx, &groups, findings).await?;
@@ -262,10 +262,10 @@ async fn check_members<'g>(
     let mut reports = Vec::new();
     for (group, answer) in asked.iter().zip(answers) {
         match answer {
-            // Members in receive mode own no queues, so a member that owns one pulls.
+            // Members in receive mode own no queues, so any member that owns a queue is in pull mode.
             Ok(members) if members.values().any(is_receiving_member) => {
-                let pulls = members.values().any(|info| !info.mq_table.is_empty());
-                findings.extend(pulls.then(|| {
+                let has_pulling_member = members.values().any(|info| !info.mq_table.is_empty());
+                findings.extend(has_pulling_member.then(|| {
                     finding(
                         Severity::Warning,
                         "pulling and receiving",
@@ -306,8 +306,12 @@ fn is_receiving_member(member: &ConsumerRunningInfo) -> bool {
 
 async fn query_members(cx: &Context, group: &GroupProgress) -> Result<MemberReports, Error> {
     let mut reports = MemberReports::new();
+    let with_thread_stacks = false;
     for id in &group.clients {
-        let info = cx.admin.running_info(&group.group, id, false).await?;
+        let info = cx
+            .admin
+            .running_info(&group.group, id, with_thread_stacks)
+            .await?;
         reports.insert(id.clone(), info);
     }
     Ok(reports)
@@ -409,7 +413,7 @@ async fn check_unowned_queues(
             .get(group.group.as_str())
             .map(Vec::as_slice)
             .unwrap_or_default();
-        let mut names = Vec::new();
+        let mut unowned_names = Vec::new();
         for topic in subscribed_topics(members) {
             let Some(Ok(route)) = routes.get(topic) else {
                 continue;
@@ -421,13 +425,13 @@ async fn check_unowned_queues(
                         .any(|info| info.mq_table.contains_key(queue))
             };
             let unowned = route.readable.iter().filter(|queue| !has_owner(queue));
-            names.extend(unowned.map(queue_name));
+            unowned_names.extend(unowned.map(queue_name));
         }
-        if !names.is_empty() {
+        if !unowned_names.is_empty() {
             findings.push(finding(
                 Severity::Warning,
                 "queues without owner",
-                format!("group {}: {}", group.group, names.join(", ")),
+                format!("group {}: {}", group.group, unowned_names.join(", ")),
                 "no member consumes them, so their messages wait",
                 "it may be a rebalance under way (look again in half a minute); else see that all members subscribe \
                  alike and use one allocation",

@@ -53,12 +53,14 @@ fn node_down_finding(state: &ClusterState, set: &BrokerSet, node: &Node) -> Find
     } else {
         "has one copy less"
     };
-    let start = "start `minimq node` on that machine, or on a new one with the same name and options. If it runs, \
-                 check its log and its network";
+    let usual_remedy = "start `minimq node` on that machine, or on a new one with the same name and options. If it runs, \
+         check its log and its network";
     let remedy = match causes::forced_election(set) {
         // Do not suggest a new machine: the lost one may have the only complete log.
-        Some(forcing) => format!("start `minimq node` on that machine, with its data. {forcing}"),
-        None => start.to_owned(),
+        Some(election_advice) => {
+            format!("start `minimq node` on that machine, with its data. {election_advice}")
+        }
+        None => usual_remedy.to_owned(),
     };
     // Losing a node that runs a name server is an error, because the whole cluster depends on the name servers.
     let is_error = is_halted || node.is_registered || node.name_server_addr().is_some();
@@ -110,8 +112,8 @@ fn unregistered_finding(node: &Node) -> Finding {
 /// The findings for the problems that a node reports about itself. One disk finding replaces the problems that the disk
 /// causes, and the symptoms of lost nodes are omitted.
 fn reported_problem_findings(state: &ClusterState, set: &BrokerSet, node: &Node) -> Vec<Finding> {
-    // Skip the problem in `trouble`, because `replicas.rs` reports it with a better remedy. On a slave, all other
-    // replication problems follow from that one, so skip them too.
+    // Skip the node's replication error, because `replicas.rs` reports it with a better remedy. On a slave, all other
+    // replication problems follow from that error, so skip them too.
     let replication_error = node
         .replication
         .as_ref()

@@ -14,7 +14,7 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
         .filter(|proxy| proxy.state.is_unreachable())
         .count();
     let explained_by_lost_nodes = unreachable_count <= causes::lost_nodes(state).count();
-    let severity = if proxies.iter().all(|proxy| proxy.state.is_unreachable()) {
+    let unreachable_severity = if proxies.iter().all(|proxy| proxy.state.is_unreachable()) {
         Severity::Error
     } else {
         Severity::Warning
@@ -28,7 +28,7 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
         findings.extend(reported::findings_from_health(&subject, &proxy.state));
         if let Health::Unreachable(why) = &proxy.state {
             findings.push(finding(
-                severity,
+                unreachable_severity,
                 "proxy away",
                 subject,
                 why,

@@ -14,7 +14,7 @@ pub(super) async fn examine(
 ) {
     let addrs: Vec<String> = alive.iter().map(|broker| broker.addr.clone()).collect();
     // Ignore errors: another check reports brokers that do not answer.
-    let (quotas, _) = quotas_at(cx, &addrs, registered).await.unwrap_or_default();
+    let (quotas, _failures) = quotas_at(cx, &addrs, registered).await.unwrap_or_default();
     findings.extend(
         quotas
             .iter()

@@ -87,7 +87,7 @@ fn check_has_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
     if set.nodes.iter().any(Node::is_master) {
         return None;
     }
-    let (name, noun) = (&set.name, state.noun());
+    let (name, member_noun) = (&set.name, state.noun());
     let slaves = Vec::from_iter(
         set.nodes
             .iter()
@@ -110,7 +110,7 @@ fn check_has_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
             "broker set away",
             format!("no broker of {name} is registered"),
             format!("{name} has no master, and consumers cannot get the messages that it stores"),
-            format!("start its {noun}s; if it has left for good, {removal}"),
+            format!("start its {member_noun}s; if it has left for good, {removal}"),
         ));
     }
     let (subject, reason) = match slaves.is_empty() {
@@ -137,7 +137,7 @@ fn check_has_master(state: &ClusterState, set: &BrokerSet) -> Option<Finding> {
         ),
     };
     let remedy = match causes::forced_election(set) {
-        Some(forcing) => format!("start the member that is down. {forcing}"),
+        Some(advice) => format!("start the member that is down. {advice}"),
         None => remedy.to_owned(),
     };
     Some(finding(
@@ -190,10 +190,10 @@ fn check_has_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Fi
         ));
     }
     // Without a replication report, assume that all other running members are connected.
-    if info.map_or(set.running_count() - 1, |info| {
+    let connected_slaves = info.map_or(set.running_count() - 1, |info| {
         info.ha_connection_info.len()
-    }) > 0
-    {
+    });
+    if connected_slaves > 0 {
         return None;
     }
     let reason = if master.needs_slave() {
@@ -250,14 +250,14 @@ fn check_replicating(slave: &Node) -> Option<Finding> {
 }
 
 fn check_lag(master: &Node, slave: &Node) -> Option<Finding> {
-    let max = match number(&master.config, "haSlaveFallbehindMax") {
-        max @ 1.. => max,
+    let max_lag_bytes = match number(&master.config, "haSlaveFallbehindMax") {
+        configured @ 1.. => configured,
         _ => DEFAULT_MAX_LAG_BYTES,
     };
     let lag_bytes = slave
         .broker
         .lag_bytes
-        .filter(|lag_bytes| *lag_bytes >= max)?;
+        .filter(|lag_bytes| *lag_bytes >= max_lag_bytes)?;
     Some(finding(
         Severity::Warning,
         "copy far behind",
@@ -318,6 +318,7 @@ pub(super) async fn check_accounts(
         }
     };
     let sets = alive.chunk_by(|member, other| same_set(member, other));
+    // The brokers are sorted, so a set's master (id 0) comes first.
     for set in sets.filter(|members| members.len() > 1 && members[0].id == 0) {
         for (first, broker) in differing_accounts(cx, set).await {
             findings.push(finding(
@@ -349,10 +350,11 @@ fn check_filter_servers(state: &ClusterState, set: &BrokerSet) -> Vec<Finding> {
         Layout::Nodes => "start all nodes with the same --filter-servers",
         _ => "start a mqfiltersrv with this address as connectWhichBroker",
     };
+    let is_registered_and_reachable = |node: &Node| node.role().is_some();
     let lacking = set
         .nodes
         .iter()
-        .filter(|node| node.role().is_some() && !has_filter_server(node));
+        .filter(|node| is_registered_and_reachable(node) && !has_filter_server(node));
     Vec::from_iter(lacking.map(|node| {
         finding(
             Severity::Warning,

@@ -8,7 +8,7 @@ use crate::queries::overview::FilterServerState;
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     let mut findings = disagreements(state);
     // Name servers are matched to nodes by address, which fails if `-n` and the nodes' `--peers` spell a host
-    // differently. These are the lost nodes whose name server was not matched.
+    // differently.
     let mut unmatched_lost_nodes = causes::lost_nodes(state)
         .filter(|node| node.name_server_addr().is_some() && node.name_server.is_none());
     for server in &state.name_servers {
@@ -114,7 +114,7 @@ fn disagreements(state: &ClusterState) -> Vec<Finding> {
 
 fn filter_server_findings(state: &ClusterState, server: &FilterServerState) -> Vec<Finding> {
     let subject = format!("filter server {}", server.addr);
-    let is_broker_silent = state
+    let is_broker_unreachable = state
         .nodes()
         .any(|node| node.addr() == server.broker_addr && !node.is_broker_reachable());
     let remedy = match state.layout {
@@ -122,7 +122,7 @@ fn filter_server_findings(state: &ClusterState, server: &FilterServerState) -> V
             "see that it runs, and that clients reach the address that it advertises"
         }
         // The filter server runs as part of its broker's node, whose finding covers it.
-        _ if is_broker_silent => return Vec::new(),
+        _ if is_broker_unreachable => return Vec::new(),
         Layout::Nodes | Layout::OneProcess => "open this port",
     };
     let Health::Unreachable(why) = &server.state else {

@@ -3,9 +3,9 @@
 //! same at every look.
 //!
 //! A member's queues share its threads, so a still queue may only be waiting for its turn. A message is therefore
-//! blamed only if it has been in a handler for the time of `--stuck`. In addition, the member must finish other
-//! messages, or have enough threads and no other still queue. If no message can be blamed, a member without progress
-//! gets a general finding.
+//! blamed only if it has been in a handler for the time of `--stuck`. In addition, the member must either
+//! finish other messages, or have enough threads and only this one still queue. If no message can be blamed, a member
+//! without progress gets a general finding.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,8 +27,8 @@ use crate::queries::progress::GroupProgress;
 
 /// The number of looks within the time of `--stuck`.
 const LOOKS: u32 = 10;
-/// The watch is extended by at most this many looks, so that a message that reaches a handler late still gets the full
-/// time.
+/// The watch is extended by at most this many looks, so that a message that reaches a handler late is still watched for
+/// the full time of `--stuck`.
 const EXTRA_LOOKS: u32 = LOOKS / 2;
 /// A message counts as stuck only once it has taken this many times as long as the handler usually does. Until then it
 /// is merely slow.
@@ -39,8 +39,8 @@ pub(super) type MemberReports = BTreeMap<String, ConsumerRunningInfo>;
 /// For each group in receive mode, the queues from which it receives.
 pub(super) type ReceivedByGroup<'g> = BTreeMap<&'g str, Vec<ReceivedQueue>>;
 
-/// Watches all members and all groups in receive mode concurrently. `reports` has the first look at each member of the
-/// groups that pull. Paused groups are skipped, because their members hold messages on purpose.
+/// Concurrently watches each member of the groups in pull mode, and each group in receive mode. `reports` has the first
+/// look at each member. Paused groups are skipped, because their members hold messages on purpose.
 pub(super) async fn examine(
     cx: &Context,
     groups: &[GroupProgress],
@@ -150,11 +150,12 @@ impl Watch {
     }
 
     fn add(&mut self, look: u32, report: ConsumerRunningInfo) {
-        let has_returned = |before: &ProcessQueueInfo, now: &ProcessQueueInfo| {
+        let has_handler_returned = |before: &ProcessQueueInfo, now: &ProcessQueueInfo| {
             before.last_consume_timestamp != now.last_consume_timestamp
         };
         self.is_active |= report.mq_table.iter().any(|(queue, now)| {
-            (self.last_report.mq_table.get(queue)).is_some_and(|before| has_returned(before, now))
+            (self.last_report.mq_table.get(queue))
+                .is_some_and(|before| has_handler_returned(before, now))
         });
         let held = BTreeMap::from_iter(queues_with_messages(&report));
         let has_enough_threads = has_enough_threads(&report);
@@ -165,11 +166,11 @@ impl Watch {
             else {
                 return false;
             };
-            // Handlers get a queue's messages in order. So if a handler has returned for this queue, its first message
-            // has reached a handler too.
+            // Handlers get a queue's messages in order. So if a handler has returned for a later message, the first
+            // unfinished one has reached a handler too.
             if has_enough_threads
                 || now.transaction_msg_count > 0
-                || has_returned(&still.state, now)
+                || has_handler_returned(&still.state, now)
             {
                 still.in_handler_since.get_or_insert(look);
             }
@@ -195,7 +196,7 @@ impl Watch {
     /// pulled after that look would count as finished.
     fn has_overtaken(&self, pulled_to: &BTreeMap<MessageQueue, i64>) -> bool {
         // With a filter, the member also holds fewer messages than it has pulled, so only unfiltered topics count.
-        let gets_all = |topic: &str| {
+        let is_unfiltered = |topic: &str| {
             let mut subscriptions = self.last_report.subscription_set.iter();
             subscriptions
                 .any(|one| one.topic == topic && one.sub_string == "*" && !one.class_filter_mode)
@@ -203,20 +204,20 @@ impl Watch {
         self.still.iter().any(|(queue, StillQueue { state, .. })| {
             let pulled_to = pulled_to.get(queue).unwrap_or(&0);
             !is_ordered(&self.last_report)
-                && gets_all(&queue.topic)
+                && is_unfiltered(&queue.topic)
                 && pulled_to - first_unfinished(state) > held_count(state)
         })
     }
 
-    /// The messages that have been in a handler for `time`, with their queues.
-    fn hanging(&self, time: Duration) -> Vec<(&MessageQueue, i64)> {
+    /// The queue and offset of each message that has been in a handler for `stuck_after`.
+    fn hanging(&self, stuck_after: Duration) -> Vec<(&MessageQueue, i64)> {
         let hanging = self.still.iter().filter(|(queue, still)| {
             let status = self.last_report.status_table.get(&queue.topic);
             let usual_ms = status.map_or(0.0, |status| status.consume_rt);
             still
                 .in_handler_since
                 .is_some_and(|look| look <= EXTRA_LOOKS)
-                && usual_ms * SLOWDOWN_FACTOR < time.as_millis() as f64
+                && usual_ms * SLOWDOWN_FACTOR < stuck_after.as_millis() as f64
         });
         Vec::from_iter(hanging.map(|(queue, still)| (queue, first_unfinished(&still.state))))
     }
@@ -242,7 +243,7 @@ async fn watch_member(
     group: &GroupProgress,
     id: &str,
     first_report: &ConsumerRunningInfo,
-    time: Duration,
+    stuck_after: Duration,
 ) -> Vec<Finding> {
     let name = &group.group;
     let (mut watch, mut pulled_to, mut look) = (Watch::begin(first_report), BTreeMap::new(), 0);
@@ -251,14 +252,15 @@ async fn watch_member(
         if look == LOOKS && !group.lag.has_deployed_filter {
             pulled_to = pull_offsets(cx, group).await;
         }
-        tokio::time::sleep(time / LOOKS).await;
+        tokio::time::sleep(stuck_after / LOOKS).await;
+        let with_thread_stacks = false;
         // A member that has left is not stuck.
-        let Ok(report) = cx.admin.running_info(name, id, false).await else {
+        let Ok(report) = cx.admin.running_info(name, id, with_thread_stacks).await else {
             return Vec::new();
         };
         watch.add(look, report);
     }
-    let hanging = watch.hanging(time);
+    let hanging = watch.hanging(stuck_after);
     let is_message_at_fault = watch.is_active
         || watch.still.len() == 1 && has_enough_threads(&watch.last_report)
         || watch.has_overtaken(&pulled_to);
@@ -287,7 +289,7 @@ async fn watch_member(
         ),
         format!(
             "it has not got past the first of them within {} s, and those behind them wait",
-            time.as_secs()
+            stuck_after.as_secs()
         ),
         format!(
             "see what its handler waits for: `mqadmin consumerStatus -g {} -i {} -s` shows the threads of Java clients",

@@ -41,9 +41,9 @@ impl Forecast {
         let steady_state_bytes = self
             .bytes_per_second
             .saturating_mul(self.retention_hours.saturating_mul(3600));
-        let fills = self.room_bytes == 0
+        let will_fill = self.room_bytes == 0
             || steady_state_bytes > self.log_bytes.saturating_add(self.room_bytes);
-        fills.then(|| Duration::from_secs(self.room_bytes / self.bytes_per_second.max(1)))
+        will_fill.then(|| Duration::from_secs(self.room_bytes / self.bytes_per_second.max(1)))
     }
 
     pub(crate) fn time_until_full_text(&self) -> String {
@@ -97,7 +97,7 @@ pub(crate) async fn forecasts(cx: &Context) -> Vec<SetForecast> {
     for (member, forecast) in members.into_iter().zip(answers) {
         let Some(forecast) = forecast else { continue };
         let tightest = sets.entry(member.broker_name).or_insert(forecast);
-        // Use the set's highest write rate: only the master counts the sends of the last minute.
+        // Use the set's highest write rate, because only the master's rate includes the sends of the last minute.
         let rate = tightest.bytes_per_second.max(forecast.bytes_per_second);
         if forecast.room_bytes < tightest.room_bytes {
             *tightest = forecast;

@@ -20,7 +20,11 @@ pub(super) async fn report(cx: &Context, addr: &str, query: &LagQuery) -> Result
             .as_ref()
             .is_none_or(|requested| requested == group)
     });
-    let stats = cx.admin.broker_consume_stats(addr, false).await?;
+    let only_ordered_topics = false;
+    let stats = cx
+        .admin
+        .broker_consume_stats(addr, only_ordered_topics)
+        .await?;
     let mut groups = Vec::from_iter(stats.consume_stats_list.into_iter().flatten());
     groups.retain_mut(|(group, topics)| {
         if let Some(requested) = &query.topic {
@@ -68,8 +72,8 @@ async fn group_report(
         }
     }
     match cx.admin.consumer_connections(group, Some(addr)).await {
-        Ok(found) => {
-            report.members = found
+        Ok(connections) => {
+            report.members = connections
                 .connection_set
                 .into_iter()
                 .map(|member| member.client_id)

@@ -6,8 +6,8 @@ use minimq_protocol::internal::lag::TopicLag;
 
 use crate::output::text;
 
-/// If the oldest waiting message is younger than this, the trend is reported as steady. Consumers commit only every 5
-/// s, so such a small lag rises and falls with the commits.
+/// If the oldest waiting message is younger than this, the trend is reported as steady. Consumers commit only every
+/// 5 s, so such a small lag rises and falls with the commits.
 const MIN_AGE_FOR_TREND: Duration = Duration::from_secs(10);
 /// Rates that differ by less than this fraction count as equal.
 const RATE_NOISE: f64 = 0.05;
@@ -63,8 +63,8 @@ impl Lag {
             let part_age = part
                 .time_ms
                 .map(|ms| Duration::from_millis(ms.unsigned_abs()));
-            // Keep the greatest age. A zero here only means that no message waited in the parts added so far, so it
-            // must not win over an unknown age (`None`).
+            // Keep the greatest age. A zero in `oldest_age` only means that no message waited in the earlier parts, so
+            // it must not win over an unknown age (`None`).
             self.oldest_age = self.oldest_age.filter(|time| !time.is_zero()).max(part_age);
         } else if self.waiting == 0 {
             self.oldest_age = Some(Duration::ZERO);
@@ -161,19 +161,21 @@ mod tests {
 
     #[test]
     fn a_group_is_late_unless_its_messages_are_young_or_it_catches_up_soon() {
-        let judged = |time_ms, in_rate, out_rate| {
+        let trend_and_is_late = |oldest_age_ms, in_rate, out_rate| {
             let (mut part, mut flow, mut lag) =
                 (TopicLag::default(), Flow::default(), Lag::default());
             (flow.in_rate, flow.out_rate) = (in_rate, out_rate);
-            (part.messages, part.time_ms, part.flow) = (1000, Some(time_ms), Some(flow));
+            (part.messages, part.time_ms, part.flow) = (1000, Some(oldest_age_ms), Some(flow));
             lag.add(&part);
             (lag.trend_text(), lag.is_late(Duration::from_secs(60)))
         };
-        assert_eq!(judged(70_000, 40.0, 2.0), ("growing", true));
-        assert_eq!(judged(70_000, 40.0, 41.0), ("steady", true));
-        assert_eq!(judged(70_000, 0.0, 2.0), ("shrinking", true));
-        assert_eq!(judged(70_000, 0.0, 200.0), ("shrinking", false));
-        assert_eq!(judged(4_000, 250.0, 200.0), ("steady", false));
-        assert_eq!(judged(0, 40.0, 0.0), ("", false));
+        assert_eq!(trend_and_is_late(70_000, 40.0, 2.0), ("growing", true));
+        assert_eq!(trend_and_is_late(70_000, 40.0, 41.0), ("steady", true));
+        assert_eq!(trend_and_is_late(70_000, 0.0, 2.0), ("shrinking", true));
+        // The 1000 messages are consumed within 5 s.
+        assert_eq!(trend_and_is_late(70_000, 0.0, 200.0), ("shrinking", false));
+        assert_eq!(trend_and_is_late(4_000, 250.0, 200.0), ("steady", false));
+        // An age of 0 means that no message passes the filter.
+        assert_eq!(trend_and_is_late(0, 40.0, 0.0), ("", false));
     }
 }

@@ -23,8 +23,8 @@ setting! {
 }
 
 setting! {
-    /// A counter of user deletions. The highest revision among the user entries and this one tells when the users last
-    /// changed. Without the counter a deletion would go unnoticed, because it leaves no entry.
+    /// A counter of user deletions. The highest revision among the user entries and this entry tells when the users
+    /// last changed. Without the counter a deletion would go unnoticed, because it leaves no entry.
     pub struct UserDeletions: UserDeletions {
         count: i64 = "count";
     }

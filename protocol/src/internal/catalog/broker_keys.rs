@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use crate::body::body;
 
-/// A header field of `UPDATE_BROKER_CONFIG`. If present, the request must have exactly one key, which is stored in the
-/// catalog. A key with an empty value is removed from the catalog.
+/// A header field of `UPDATE_BROKER_CONFIG`. If present, the request must have exactly one configuration key, which is
+/// stored in the catalog. A key with an empty value is removed from the catalog.
 pub const CLUSTER_FIELD: &str = "catalogKeys";
 /// A header field of `GET_BROKER_CONFIG`. If present, the answer's body is [`KeyOrigins`], and its header carries this
 /// field too.

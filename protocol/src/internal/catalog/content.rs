@@ -8,7 +8,8 @@ use super::map::{
 };
 use super::setting::{Kind, Setting};
 
-/// Preconditions (see `Edits`) are repeated in each proposal of a change only if they fit in this many bytes.
+/// A large change is split into several proposals. Each repeats the change's preconditions (see `Edits`), provided that
+/// they fit in this many bytes.
 const MAX_REPEATED_CONDITION_BYTES: usize = MAX_COMMAND_BYTES / 4;
 
 /// All entries of one version of a catalog.
@@ -70,13 +71,13 @@ impl Content {
             |key: &String| self.entries.get(key).map_or(ABSENT, |entry| entry.revision);
         // This proposal is never sent. It only holds and measures the preconditions to repeat.
         let mut repeated = Proposal::default();
-        let conditions = edits
+        let preconditions = edits
             .values
             .iter()
             .filter(|(key, value)| is_unchanged(key, value));
         repeated
             .expect
-            .extend(conditions.map(|(key, _)| (key.clone(), revision_of(key))));
+            .extend(preconditions.map(|(key, _)| (key.clone(), revision_of(key))));
         if repeated.bytes() > MAX_REPEATED_CONDITION_BYTES {
             repeated.expect.clear();
         }
@@ -90,8 +91,8 @@ impl Content {
             }
             let expected_revision = revision_of(&key);
             // An edit that changes nothing sends no value, and only requires the entry's revision to stay the same.
-            let is_condition = is_unchanged(&key, &value);
-            let value = value.filter(|_| !is_condition).map(|value| value.0);
+            let is_precondition = is_unchanged(&key, &value);
+            let value = value.filter(|_| !is_precondition).map(|value| value.0);
             let bytes = entry_bytes(&key, value.as_deref().unwrap_or_default());
             if bytes > room {
                 let mut proposal = Proposal {
@@ -106,7 +107,7 @@ impl Content {
             }
             room = room.saturating_sub(bytes);
             match proposals.last_mut() {
-                Some(proposal) if is_condition => {
+                Some(proposal) if is_precondition => {
                     _ = proposal.expect.insert(key, expected_revision)
                 }
                 Some(proposal) => proposal.edit(key, expected_revision, value),
@@ -169,9 +170,9 @@ impl Edits {
 mod tests {
     use super::*;
 
-    /// The proposals that create `topics` entries of `bytes` each, on the condition that `sets` entries stay absent.
-    fn proposals(sets: usize, topics: usize, bytes: usize) -> Vec<Proposal> {
-        let conditions = (0..sets).map(|set| (format!("set/{set}"), None));
+    /// The proposals that create `topics` entries of `bytes` each. Each precondition is that a set's entry is absent.
+    fn proposals(preconditions: usize, topics: usize, bytes: usize) -> Vec<Proposal> {
+        let conditions = (0..preconditions).map(|set| (format!("set/{set}"), None));
         let value = Some(Opaque("x".repeat(bytes)));
         let changes = (0..topics).map(|topic| (format!("topic/{topic}"), value.clone()));
         let proposals = Content::default().proposals(Edits {
@@ -200,7 +201,9 @@ mod tests {
     #[test]
     fn preconditions_make_no_proposal_too_large_and_none_by_themselves() {
         assert!(proposals(1, 0, 0).is_empty());
+        // These preconditions are too large to repeat, so they are spread over a few proposals.
         assert!(proposals(10_000, 200, 1_000).len() < 10);
+        // Each of these entries fills a proposal, and leaves no room for the precondition.
         let largest = MAX_COMMAND_BYTES - entry_bytes("topic/0", "");
         assert_eq!(proposals(1, 2, largest).len(), 2);
     }

@@ -190,8 +190,8 @@ setting! {
         /// The sets at which the topic was deleted while other sets still have it, so that `mqadmin` can report an
         /// incomplete deletion. An update of the topic clears the list.
         deleted_at: BTreeSet<String> = "deletedAt";
-        /// The sets that have left the topic, but keep its messages. Unlike other sets that have the topic, they do not
-        /// add themselves to `sets` when they are missing there.
+        /// The sets that have left the topic, but keep its messages. Normally a set that has the topic adds itself to
+        /// `sets` if it is missing there. These sets do not.
         left: BTreeSet<String> = "left";
         /// Whether `topicFilterType` is `MULTI_TAG`.
         multi_tag: bool = "multiTag";

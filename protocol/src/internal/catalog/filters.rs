@@ -73,7 +73,7 @@ impl AttachmentEntry {
         }
     }
 
-    /// Converts this entry, whose name is `name`, without an id or a timestamp. Returns `None` if the name is
+    /// Converts this entry, whose name is `name`. The result has no id or timestamp. Returns `None` if the name is
     /// malformed.
     pub fn into_attachment(self, name: &str) -> Option<FilterAttachment> {
         let (topic, group) = name.split_once('@')?;

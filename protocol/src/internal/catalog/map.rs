@@ -1,5 +1,5 @@
 //! The name servers' protocol for the catalog (codes 31100 to 31103). At this level a catalog is a versioned map of
-//! opaque values, with compare-and-set.
+//! opaque values, with compare-and-set. The *leader* is the name server that leads their Raft group.
 //!
 //! The body and the answer of each request:
 //!
@@ -59,6 +59,7 @@ pub fn announces_inactive_set(answer: &Command, cluster: &str, set: &str) -> boo
 pub fn entry_bytes(key: &str, value: &str) -> usize {
     let escaped_len = |byte| match byte {
         b'"' | b'\\' => 2,
+        // A control character takes at most the six bytes of `\u00XX`.
         ..b' ' => 6,
         _ => 1,
     };

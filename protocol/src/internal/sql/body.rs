@@ -47,7 +47,7 @@ pub enum UnreadableBody {
     Number(usize),
 }
 
-/// The value at a path. Text is kept separately, because unescaping may allocate and a `Value` can only borrow.
+/// The value at a path. Text has its own variant, because unescaping may allocate and a `Value` can only borrow.
 pub(super) enum Field<'b> {
     Text(Cow<'b, str>),
     Other(Value<'b>),
@@ -113,6 +113,7 @@ pub(super) fn children(json: &str) -> impl Iterator<Item = Child<'_>> {
         spans: SmallVec::new(),
     };
     let has_names = json.starts_with('{');
+    // Start after the opening bracket.
     let mut at = 1;
     // The text is valid, so a scan fails only where no child is left.
     std::iter::from_fn(move || {
@@ -129,6 +130,7 @@ pub(super) fn children(json: &str) -> impl Iterator<Item = Child<'_>> {
         }
         let end = scanner.scan_value(at, None, 0).ok()?;
         let json = json[at..end].trim_ascii();
+        // Skip the comma or the closing bracket.
         at = end + 1;
         Some(Child { name, json })
     })
@@ -147,7 +149,7 @@ pub(super) fn read_document<'b>(
         spans: smallvec![0..0; paths.nodes.len()],
     };
     scanner.scan_document().map_err(|error| match error {
-        // Report UTF-16 as an encoding error. ASCII characters in UTF-16 pass the UTF-8 check, because they only add a
+        // Report UTF-16 as an encoding error. ASCII text in UTF-16 passes the UTF-8 check, because it is ASCII with a
         // zero in every other byte.
         ScanError::Syntax(at) if matches!(body, [_, 0, _, 0, ..] | [0, _, 0, _, ..]) => {
             UnreadableBody::NotUtf8(at)
@@ -275,7 +277,7 @@ impl Scanner<'_> {
             if self.byte(at) == Some(b'"') {
                 return Ok(at + 1);
             }
-            at += match bytes[at..] {
+            let escape_len = match bytes[at..] {
                 [
                     b'\\',
                     b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't',
@@ -286,6 +288,7 @@ impl Scanner<'_> {
                 }
                 _ => return Err(ScanError::Syntax(at)),
             };
+            at += escape_len;
         }
     }
 
@@ -340,11 +343,11 @@ fn unescape(mut rest: &str) -> Cow<'_, str> {
     if find_special_byte(rest.as_bytes(), 0) == rest.len() {
         return rest.into();
     }
-    let mut units = Vec::with_capacity(rest.len());
+    let mut utf16_units = Vec::with_capacity(rest.len());
     while let Some((plain, escape)) = rest.split_once('\\') {
-        units.extend(plain.encode_utf16());
+        utf16_units.extend(plain.encode_utf16());
         rest = &escape[1..];
-        units.push(match escape.as_bytes()[0] {
+        utf16_units.push(match escape.as_bytes()[0] {
             b'b' => 0x08,
             b'f' => 0x0c,
             b'n' => b'\n'.into(),
@@ -357,6 +360,6 @@ fn unescape(mut rest: &str) -> Cow<'_, str> {
             itself => itself.into(),
         });
     }
-    units.extend(rest.encode_utf16());
-    String::from_utf16_lossy(&units).into()
+    utf16_units.extend(rest.encode_utf16());
+    String::from_utf16_lossy(&utf16_units).into()
 }

@@ -14,7 +14,7 @@ use super::paths::PathId;
 use super::report::{MAX_KINDS, MismatchCount, MismatchReport};
 use super::value::Value;
 
-/// What the evaluations so far have found at a path. A path keeps the highest variant seen.
+/// What the evaluations so far have found at the path of a body field. A path keeps the highest variant seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Presence {
     /// No evaluation has read the path.

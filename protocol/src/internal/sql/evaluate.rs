@@ -20,7 +20,7 @@ pub enum EvaluationError {
 
 type EvalResult<T> = Result<T, EvaluationError>;
 
-/// `lookup` returns the value of a message property by name.
+/// `lookup` returns the value of a message property by name. The result `None` is SQL's *unknown*.
 pub(super) fn evaluate<'p>(
     expression: &Expression,
     lookup: &impl Fn(&str) -> Option<&'p str>,
@@ -61,10 +61,18 @@ pub(super) fn evaluate<'p>(
             negated,
         } => Some(search(within, needle, *kind, lookup)?.is_some_and(|found| found != *negated)),
         Expression::And(operands) => {
-            try_chain(operands.iter().map(|part| evaluate(part, lookup)), false)?
+            let short_circuit_on = false;
+            try_chain(
+                operands.iter().map(|part| evaluate(part, lookup)),
+                short_circuit_on,
+            )?
         }
         Expression::Or(operands) => {
-            try_chain(operands.iter().map(|part| evaluate(part, lookup)), true)?
+            let short_circuit_on = true;
+            try_chain(
+                operands.iter().map(|part| evaluate(part, lookup)),
+                short_circuit_on,
+            )?
         }
     })
 }
@@ -153,7 +161,7 @@ fn compare(left: Value<'_>, right: Value<'_>) -> EvalResult<Option<Ordering>> {
     }))
 }
 
-/// Parses `text` as the type of `number`.
+/// The comparison parses `text` as the type of `number`.
 fn compare_number_with_text(number: Value<'_>, text: &str) -> EvalResult<Option<Ordering>> {
     Ok(match number {
         Value::Int(n) => Some(

@@ -18,7 +18,12 @@ use super::value::Value;
 /// The work charged for comparing one array element. An evaluation may do at most [`MAX_STEPS`] units of work.
 const WORK_PER_COMPARISON: usize = 10;
 
+/// `None` is SQL's unknown.
 type Truth = Option<bool>;
+
+/// The operand value at which `chain` stops, which selects its operator.
+const AND: bool = false;
+const OR: bool = true;
 
 #[derive(Clone, Copy)]
 struct Operand<'v> {
@@ -51,13 +56,12 @@ impl Evaluation<'_, '_> {
         }
     }
 
-    /// `chain(…, false)` is AND, and `chain(…, true)` is OR.
     fn truth(&self, condition: &Expression) -> Truth {
         match condition {
             Expression::Constant(Constant::Bool(value)) => Some(*value),
             Expression::Not(inner) => self.truth(inner).map(|value| !value),
-            Expression::And(parts) => chain(parts.iter().map(|part| self.truth(part)), false),
-            Expression::Or(parts) => chain(parts.iter().map(|part| self.truth(part)), true),
+            Expression::And(parts) => chain(parts.iter().map(|part| self.truth(part)), AND),
+            Expression::Or(parts) => chain(parts.iter().map(|part| self.truth(part)), OR),
             Expression::IsNull(inner) => {
                 self.test_operand(inner, |inner| Some(inner.value.is_null()))
             }
@@ -70,8 +74,10 @@ impl Evaluation<'_, '_> {
             Expression::NotEqual(left, right) => self.test_pair(left, right, |left, right| {
                 Some(!self.equals_any(left, [right])?)
             }),
-            Expression::Compare(order, left, right) => {
-                self.test_pair(left, right, |left, right| self.compare(*order, left, right))
+            Expression::Compare(operator, left, right) => {
+                self.test_pair(left, right, |left, right| {
+                    self.compare(*operator, left, right)
+                })
             }
             Expression::OneOf {
                 operand,
@@ -100,7 +106,8 @@ impl Evaluation<'_, '_> {
                 pattern,
                 negated,
             } => self.test_operand(operand, |operand| {
-                Some(pattern.matches(self.charge_scan(self.searched_text(operand)?)?) != *negated)
+                let text = self.charge_scan(self.searched_text(operand)?)?;
+                Some(pattern.matches(text) != *negated)
             }),
             // NULL is unknown. The other variants cannot occur here, because the parser does not accept them as
             // conditions of a where expression.
@@ -163,7 +170,7 @@ impl Evaluation<'_, '_> {
                 self.compare(CompareOp::GreaterOrEqual, left, low),
                 self.compare(CompareOp::LessOrEqual, left, high),
             ];
-            Some(chain(halves, false)? != negated)
+            Some(chain(halves, AND)? != negated)
         })
     }
 
@@ -186,7 +193,7 @@ impl Evaluation<'_, '_> {
                 left.value.equals_across_types(right.value)
             })
         });
-        let truth = chain(comparisons, true);
+        let truth = chain(comparisons, OR);
         if !has_comparable && let Some(right) = incomparable {
             self.record_comparison_mismatch(left, right);
         }
@@ -295,7 +302,8 @@ impl<'m> Evaluation<'_, 'm> {
                     .last(),
             ),
             _ => {
-                self.record_step_mismatch(value, *next, route[route.len() - 1]);
+                let whole_path = route[route.len() - 1];
+                self.record_step_mismatch(value, *next, whole_path);
                 descend(None)
             }
         }

@@ -90,10 +90,10 @@ impl PropertyFinder {
     /// The value of the last pair with this name. Pairs with an empty value are ignored.
     fn last_value<'t>(&self, text: &'t [u8]) -> Option<&'t [u8]> {
         // The first pair has no separator before it, so `finder` cannot match it.
-        let first = text
+        let after_first_name = text
             .strip_prefix(self.name.as_bytes())
             .and_then(|rest| rest.strip_prefix(&[NAME_SEPARATOR]));
-        let mut last = first.and_then(value_at_start);
+        let mut last = after_first_name.and_then(value_at_start);
         let mut rest = text;
         while let Some(at) = self.finder.find(rest) {
             rest = rest
@@ -120,6 +120,7 @@ mod tests {
 
     use super::*;
 
+    /// Mostly separators (1 and 2) and the letters of the test's names. The number before `=>` is a weight.
     fn text() -> impl Strategy<Value = Vec<u8>> {
         let byte = prop_oneof![
             4 => Just(1u8), 4 => Just(2u8), 1 => Just(0u8), 1 => Just(3u8),
@@ -135,6 +136,7 @@ mod tests {
             let names = PropertyNames::new(all.map(Into::into).to_vec());
             let found = names.lookup_in(&bytes);
             let properties = Properties::from_bytes(&bytes);
+            // Look up each name twice, to test the cache too.
             for name in all.iter().chain(&all) {
                 prop_assert_eq!(found.get(name), properties.get(name));
             }

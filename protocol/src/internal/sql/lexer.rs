@@ -270,7 +270,7 @@ impl<'t> Lexer<'t> {
             let rest = self.rest();
             let trimmed = rest.trim_start_matches([' ', '\t', '\n', '\r', '\x0c']);
             self.at += rest.len() - trimmed.len();
-            let skip = if trimmed.starts_with("--") {
+            let comment_length = if trimmed.starts_with("--") {
                 // `--` starts a comment only if a line break follows somewhere. Otherwise it is two minus signs.
                 trimmed.find(['\n', '\r']).map(|end| end + 1)
             } else if let Some(inside) = trimmed.strip_prefix("/*") {
@@ -278,11 +278,11 @@ impl<'t> Lexer<'t> {
                     what: "comment",
                     at: self.at,
                 })?;
-                Some(end + 4)
+                Some("/*".len() + end + "*/".len())
             } else {
                 None
             };
-            match skip {
+            match comment_length {
                 Some(length) => self.at += length,
                 None => return Ok(()),
             }
@@ -305,7 +305,7 @@ fn is_name_part(c: char) -> bool {
     is_name_start(c) || c.is_ascii_digit()
 }
 
-/// Returns the token at the start of `rest`, and its length.
+/// Returns the keyword or name at the start of `rest`, and its length.
 fn word(rest: &str) -> (Token, usize) {
     let length = rest.find(|c: char| !is_name_part(c)).unwrap_or(rest.len());
     let name = &rest[..length];
@@ -342,8 +342,8 @@ fn number_token(rest: &str, at: usize, dialect: Dialect) -> Result<(Token, usize
     // An `e` belongs to the number only if digits follow it.
     let mut end = mantissa_end;
     if matches!(byte(mantissa_end), Some(b'e' | b'E')) {
-        let sign = usize::from(matches!(byte(mantissa_end + 1), Some(b'+' | b'-')));
-        let exponent_start = mantissa_end + 1 + sign;
+        let sign_length = usize::from(matches!(byte(mantissa_end + 1), Some(b'+' | b'-')));
+        let exponent_start = mantissa_end + 1 + sign_length;
         end = if exponent_start <= rest.len() && end_of_digits(exponent_start) > exponent_start {
             end_of_digits(exponent_start)
         } else {
@@ -369,7 +369,7 @@ fn number_token(rest: &str, at: usize, dialect: Dialect) -> Result<(Token, usize
         integer_end
     };
     let value = number::parse_long(&rest[..length]).ok_or_else(|| out_of_range(length))?;
-    let suffix = usize::from(matches!(byte(length), Some(b'l' | b'L')));
+    let suffix_length = usize::from(matches!(byte(length), Some(b'l' | b'L')));
     let token = i32::try_from(value).map_or(Token::Long(value), Token::Int);
-    Ok((token, length + suffix))
+    Ok((token, length + suffix_length))
 }

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 /// Combines `operands` with AND if `short_circuit_on` is false, or with OR if it is true.
 ///
 /// Evaluation stops at the first error, or at the first operand equal to `short_circuit_on`, which is then the result.
-/// Otherwise the result is unknown if any operand is unknown.
+/// Otherwise the result is unknown (`None`) if any operand is unknown.
 pub(super) fn try_chain<E>(
     operands: impl IntoIterator<Item = Result<Option<bool>, E>>,
     short_circuit_on: bool,

@@ -114,21 +114,21 @@ impl Mismatch {
     /// The hint for a path that cannot be followed to its end. For example, if `whole_path` is `$.items.price` and
     /// `$.items` is an array, then `path` is `$.items` and `step` is `.price`.
     fn step_mismatch_hint(self, path: &str, step: Option<&Step>, whole_path: &str) -> String {
-        let rest = &whole_path[path.len()..];
-        let means_length = matches!(rest, ".length" | ".size" | ".count");
+        let suffix = &whole_path[path.len()..];
+        let means_length = matches!(suffix, ".length" | ".size" | ".count");
         match (self.found, step) {
             (Type::Array, _) if means_length => {
-                format!("write LENGTH({path}), or {path}[*]{rest} for a field of any element")
+                format!("write LENGTH({path}), or {path}[*]{suffix} for a field of any element")
             }
-            (Type::Array, _) => format!("write {path}[*]{rest} for any element"),
+            (Type::Array, _) => format!("write {path}[*]{suffix} for any element"),
             (Type::Text | Type::NumericText, _) if means_length => format!("write LENGTH({path})"),
             (Type::Object, Some(step)) => {
                 format!("leave out {step}, or write a field's name in quotes")
             }
             (Type::Text, _) => format!(
-                "a text has no {rest}, so compare {path} itself, or stop the producer from encoding JSON twice"
+                "a text has no {suffix}, so compare {path} itself, or stop the producer from encoding JSON twice"
             ),
-            _ => format!("it has no {rest}, so compare {path} itself"),
+            _ => format!("it has no {suffix}, so compare {path} itself"),
         }
     }
 }

@@ -95,8 +95,9 @@ mod tests {
 
     #[test]
     fn a_selector_finds_the_same_values_as_the_property_parser() {
-        let many = (0..10).map(|n| format!("p{n} = '{n}'"));
-        let many = many.collect::<Vec<_>>().join(" AND ");
+        let comparisons = (0..10).map(|n| format!("p{n} = '{n}'"));
+        let ten_comparisons = comparisons.collect::<Vec<_>>().join(" AND ");
+        // In encoded properties, `\x01` ends a name, and `\x02` ends a value.
         let texts: [&[u8]; 6] = [
             b"",
             b"a\x011\x02b\x01x",
@@ -113,20 +114,23 @@ mod tests {
             "a IS NULL OR a > 1",
             "b IN ('x', 'x\u{1}y') AND NOT (a = 7)",
             "TRUE",
-            &many,
+            &ten_comparisons,
         ] {
             let selector = Selector::parse(expression).unwrap();
             for text in texts {
                 let properties = Properties::from_bytes(text);
-                let one_by_one = selector.matches(|name| properties.get(name));
+                let expected = selector.matches(|name| properties.get(name));
                 assert_eq!(
                     selector.matches_properties(properties),
-                    one_by_one,
+                    expected,
                     "{expression} {text:?}"
                 );
-                matched += usize::from(one_by_one);
+                matched += usize::from(expected);
             }
         }
-        assert!(matched > 10, "{matched}");
+        assert!(
+            matched > 10,
+            "only {matched} cases match, so the test proves little"
+        );
     }
 }

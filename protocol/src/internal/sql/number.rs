@@ -62,16 +62,18 @@ pub(super) fn parse_int(text: &str) -> Option<i32> {
 /// Ignores surrounding blanks.
 pub(super) fn parse_double(text: &str) -> Option<f64> {
     let text = text.trim_matches(|c: char| c <= ' ');
-    let (negative, rest) = match text.as_bytes().first()? {
+    let (negative, unsigned) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
         b'+' => (false, &text[1..]),
         _ => (false, text),
     };
-    let magnitude = match rest {
+    let magnitude = match unsigned {
         "NaN" => f64::NAN,
         "Infinity" => f64::INFINITY,
         _ => {
-            let body = rest.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(rest);
+            let body = unsigned
+                .strip_suffix(['d', 'D', 'f', 'F'])
+                .unwrap_or(unsigned);
             match body.strip_prefix("0x").or_else(|| body.strip_prefix("0X")) {
                 // Stripping `d` or `f` has not removed a hexadecimal digit: a valid hexadecimal float always ends with
                 // a decimal exponent.
@@ -128,12 +130,13 @@ fn hex_magnitude(body: &str) -> Option<f64> {
     let mut sticky = false;
     for (i, c) in whole.chars().chain(fraction.chars()).enumerate() {
         let nibble = u64::from(c.to_digit(16)?);
+        let is_in_fraction = i >= whole.len();
         if significand >> 58 == 0 {
             significand = (significand << 4) | nibble;
-            scale -= if i >= whole.len() { 4 } else { 0 };
+            scale -= if is_in_fraction { 4 } else { 0 };
         } else {
             sticky |= nibble != 0;
-            scale += if i >= whole.len() { 0 } else { 4 };
+            scale += if is_in_fraction { 0 } else { 4 };
         }
     }
     Some(scale_to_double(significand, sticky, scale))

@@ -296,7 +296,7 @@ impl Tree {
     /// The text constants that are compared with a path or property by `<`, `<=`, `>`, `>=` or BETWEEN, without a cast.
     pub(super) fn ordered_texts(&self) -> Vec<String> {
         let mut texts = Vec::new();
-        let mut note = |operand: &Expression, bound: &Expression| {
+        let mut collect_text = |operand: &Expression, bound: &Expression| {
             if let (true, Expression::Constant(Constant::Text(text))) =
                 (operand.is_reference(), bound)
             {
@@ -305,12 +305,12 @@ impl Tree {
         };
         self.root.visit(&mut |part| match part {
             Expression::Compare(_, left, right) => {
-                note(left, right);
-                note(right, left);
+                collect_text(left, right);
+                collect_text(right, left);
             }
             Expression::AnyBetween {
                 operand, bounds, ..
-            } => bounds.iter().for_each(|bound| note(operand, bound)),
+            } => bounds.iter().for_each(|bound| collect_text(operand, bound)),
             _ => {}
         });
         texts
@@ -318,9 +318,10 @@ impl Tree {
 
     /// Whether the expression has `property IS NULL`, and so expects messages without the property.
     pub(super) fn is_optional(&self, property: &str) -> bool {
-        let test = Expression::IsNull(Box::new(Expression::Property(property.to_owned())));
+        let null_test = Expression::IsNull(Box::new(Expression::Property(property.to_owned())));
         let mut is_optional = false;
-        self.root.visit(&mut |part| is_optional |= *part == test);
+        self.root
+            .visit(&mut |part| is_optional |= *part == null_test);
         is_optional
     }
 }
@@ -347,6 +348,7 @@ fn possible_depth(text: &str) -> usize {
 }
 
 /// Parses on a new thread, whose stack has room for [`MAX_DEPTH`] levels. This is rare, and never done per message.
+/// If the thread fails, the expression counts as too deep at byte 0.
 fn parse_deep(text: &str, dialect: Dialect) -> Result<Tree, SelectorError> {
     std::thread::scope(|scope| {
         std::thread::Builder::new()
@@ -681,15 +683,15 @@ impl Parser<'_> {
             expression: value.expression.clone(),
             depth: value.depth,
         };
-        let (first, second) = if negated {
+        let (low_operator, high_operator) = if negated {
             (CompareOp::Less, CompareOp::Greater)
         } else {
             (CompareOp::GreaterOrEqual, CompareOp::LessOrEqual)
         };
-        let first = self.compare_node(first, value, low)?;
-        let second = self.compare_node(second, copy, high)?;
-        let child_depth = first.depth.max(second.depth);
-        let halves = vec![first.expression, second.expression];
+        let low_test = self.compare_node(low_operator, value, low)?;
+        let high_test = self.compare_node(high_operator, copy, high)?;
+        let child_depth = low_test.depth.max(high_test.depth);
+        let halves = vec![low_test.expression, high_test.expression];
         self.node(
             if negated {
                 Expression::Or(halves)
@@ -798,11 +800,11 @@ impl Parser<'_> {
     fn negate(&self, inner: Node) -> Parsed {
         match inner {
             Node {
-                expression: Expression::Negate(second),
+                expression: Expression::Negate(operand),
                 depth,
-            } => match *second {
-                third @ Expression::Negate(_) => Ok(Node {
-                    expression: third,
+            } => match *operand {
+                negated_once @ Expression::Negate(_) => Ok(Node {
+                    expression: negated_once,
                     depth: depth - 1,
                 }),
                 value => self.node(

@@ -118,7 +118,7 @@ impl Paths {
         let node = &mut self.nodes[parent];
         match step {
             Step::Wildcard => match node.wildcard {
-                Some(known) => return known,
+                Some(existing) => return existing,
                 None => node.wildcard = Some(new_id),
             },
             Step::Member(name) => match node.search_member(name) {

@@ -29,8 +29,8 @@ pub struct WhereExpression {
 
 impl WhereExpression {
     /// Compiles a new expression. Rejects a quoted name with a JSON escape such as `\n`, because the backslash would be
-    /// read literally. Decoding the escape would make the name differ from the one that filter servers of release 0.1.5
-    /// read.
+    /// read literally. Decoding the escape is not an option, because filter servers of release 0.1.5 would still read
+    /// it literally.
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
         let expression = Self::parse_attached(text)?;
         match expression.tree.escaped_name_at {
@@ -74,7 +74,7 @@ impl WhereExpression {
     pub fn text_order_warnings(&self) -> Vec<String> {
         let mut texts = self.tree.ordered_texts();
         let numbers = Vec::from_iter(texts.extract_if(.., |text| Decimal::cast(text).is_some()));
-        let number = numbers.first().map(|number| {
+        let number_warning = numbers.first().map(|number| {
             format!("'{number}' in quotes is ordered as a text, so that '9' is greater than '100': leave out the \
                      quotes, and write CAST(… AS NUMBER) if the field is a text")
         });
@@ -82,11 +82,11 @@ impl WhereExpression {
             text.starts_with(|first: char| first.is_ascii_digit())
                 && text.contains(['-', ':', '/', '.'])
         };
-        let time = texts.iter().find(is_time).map(|time| {
+        let time_warning = texts.iter().find(is_time).map(|time| {
             format!("'{time}' is ordered as a text, which is right only if all times have one format, year first, and \
                      one time zone; CAST(… AS TEXT) says that they do")
         });
-        Vec::from_iter(number.into_iter().chain(time))
+        Vec::from_iter(number_warning.into_iter().chain(time_warning))
     }
 
     /// Whether the expression is true for the message. The body is parsed only if the evaluation needs it, and is

@@ -82,20 +82,20 @@ impl<'v, V: Visitor> Merge<'v, V> {
     /// Visits all messages below the log offset `target`, in steps that stop at the nearest end of an open segment.
     async fn advance_to(&mut self, target: i64) -> io::Result<()> {
         while self.position < target {
-            let ends = self.sources.iter().map(|source| source.segment.to);
-            let end = ends.fold(target, i64::min);
+            let segment_ends = self.sources.iter().map(|source| source.segment.to);
+            let step_end = segment_ends.fold(target, i64::min);
             let blocks = self.sources.iter().flat_map(|source| &source.index.blocks);
             for queue_id in BTreeSet::from_iter(blocks.map(|block| block.queue_id)) {
-                self.visit_queue(queue_id, self.position..end).await?;
+                self.visit_queue(queue_id, self.position..step_end).await?;
             }
             for done in self
                 .sources
-                .extract_if(.., |source| source.segment.to <= end)
+                .extract_if(.., |source| source.segment.to <= step_end)
             {
                 self.tally
                     .end_segment(&done.segment, &done.index.queue_ends);
             }
-            self.position = end;
+            self.position = step_end;
         }
         Ok(())
     }
@@ -150,8 +150,8 @@ impl<'v, V: Visitor> Merge<'v, V> {
                         is_in_overlap,
                     });
                 } else if let Err(error) = source.load(&block).await {
-                    // If the unreadable block is the queue's first, the tally does not know yet where the queue begins.
-                    // Record the beginning, so that the block's offsets are reported as missing.
+                    // If the unreadable block is the queue's first, `expected_offset` records where the queue begins,
+                    // so that the block's offsets are reported as missing.
                     self.tally
                         .expected_offset(block.queue_id, block.first_offset);
                     self.tally.record_unreadable(error)?;

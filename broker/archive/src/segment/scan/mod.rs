@@ -133,15 +133,15 @@ fn segments_among(
 }
 
 /// Visits the messages of all topics, or only of `topic`. Skips messages that the manifest marks as permanently
-/// removed. Returns a summary for each topic folder.
+/// removed. Returns the summaries of the topic folders.
 pub async fn scan(
     storage: &Storage,
     topic: Option<&str>,
     visitor: &mut impl Visitor,
 ) -> io::Result<Vec<Summary>> {
     let open = async |listed: ListedSegment| {
-        let source = SegmentCursor::open(storage, &listed).await;
-        Ok((listed, source))
+        let cursor = SegmentCursor::open(storage, &listed).await;
+        Ok((listed, cursor))
     };
     // List the storage once: collect the topics that have a manifest, and open a few segments ahead of the merge.
     let mut with_manifest = BTreeSet::new();
@@ -161,8 +161,8 @@ pub async fn scan(
     while let Some((first, _)) = &next {
         let folder = first.folder.clone();
         let mut merge = Merge::begin(storage, folder.clone(), visitor).await?;
-        while let Some((listed, source)) = next.take_if(|(listed, _)| listed.folder == folder) {
-            merge.add(&listed.segment, source).await?;
+        while let Some((listed, cursor)) = next.take_if(|(listed, _)| listed.folder == folder) {
+            merge.add(&listed.segment, cursor).await?;
             next = opened.try_next().await?;
         }
         summaries.push(merge.finish().await?);
@@ -171,7 +171,7 @@ pub async fn scan(
     for summary in &summaries {
         with_manifest.remove(&summary.folder);
     }
-    // The remaining topics have a manifest but no segment.
+    // The remaining topics have a manifest but no segment. Such a topic gets a summary only if it has holes.
     for folder in with_manifest {
         let summary = Merge::begin(storage, folder, visitor)
             .await?

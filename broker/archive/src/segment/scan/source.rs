@@ -100,8 +100,8 @@ impl SegmentCursor {
         Some(self.block.as_ref()?.record(&self.peek()?))
     }
 
-    /// Advances past the next record if it equals `record`. A record's bytes include the offsets and the store time, so
-    /// equal bytes mean the same message.
+    /// Advances past the next record if it equals `record`, whose entry is `entry`. A record's bytes include the
+    /// offsets and the store time, so equal bytes mean the same message.
     pub(super) fn skip_if_equal(&mut self, entry: &Entry, record: &Bytes) {
         if self.peek_record().as_ref() == Some(record) {
             self.next_queue_offset = entry.offset + 1;

@@ -90,17 +90,17 @@ impl<'v, V: Visitor> Tally<'v, V> {
     }
 
     /// Returns the offset that a queue's next message should have. The first call for a queue also records where the
-    /// queue begins: at `first`, or earlier if the manifest lists earlier messages that have not expired.
-    pub(super) fn expected_offset(&mut self, queue_id: i32, first: i64) -> i64 {
+    /// queue begins: at `first_seen`, or earlier if the manifest lists earlier messages that have not expired.
+    pub(super) fn expected_offset(&mut self, queue_id: i32, first_seen: i64) -> i64 {
         *self.next_offsets.entry(queue_id).or_insert_with(|| {
             let manifest_start = self
                 .manifest
                 .queues
                 .get(&queue_id)
-                .map_or(first, |offsets| offsets.start);
+                .map_or(first_seen, |offsets| offsets.start);
             manifest_start
                 .max(self.manifest.low_watermark.first_offset(queue_id))
-                .min(first)
+                .min(first_seen)
         })
     }
 
@@ -137,9 +137,9 @@ impl<'v, V: Visitor> Tally<'v, V> {
 
     /// Advances a queue to `offset`, and reports the skipped offsets above the low watermark as a hole.
     fn skip_to(&mut self, queue_id: i32, offset: i64) {
-        let offsets = self
-            .expected_offset(queue_id, offset)
-            .max(self.manifest.low_watermark.first_offset(queue_id))..offset;
+        let expected = self.expected_offset(queue_id, offset);
+        let low_watermark = self.manifest.low_watermark.first_offset(queue_id);
+        let offsets = expected.max(low_watermark)..offset;
         if !offsets.is_empty() {
             self.next_offsets.insert(queue_id, offset);
             self.summary.missing += offset.abs_diff(offsets.start);

@@ -1,7 +1,8 @@
 //! The part of a search that reads new messages, from the cursor on.
 //!
 //! A new message is usually selected for delivery or dropped by a filter. It becomes pending without a delivery if it
-//! is parked, or must wait for earlier messages of its message group.
+//! is *parked* (a retry that is reserved for another topic's worker), or *blocked* (it must wait for earlier messages
+//! of its message group).
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -74,12 +75,14 @@ impl Search<'_> {
                 break;
             }
             scan.cursor = next;
-            let last = self.outcome.delivery.selected.last();
+            let last_selected = self.outcome.delivery.selected.last();
             // An ordered search stops as soon as it has something to deliver.
-            let is_enough = self.limits.is_in_order && last.is_some();
+            let is_enough = self.limits.is_in_order && last_selected.is_some();
             // Delivering a message moves the cursor past it, so a step is needed only if the batch does not end with a
             // selected message.
-            if last.is_none_or(|last| last.queue != id || last.message.queue_offset() != next - 1) {
+            if last_selected
+                .is_none_or(|last| last.queue != id || last.message.queue_offset() != next - 1)
+            {
                 self.plan_step(id, Step::Advance(next));
             }
             if is_enough || self.started.elapsed() >= TIME_SLICE {
@@ -91,6 +94,7 @@ impl Search<'_> {
         Ok(())
     }
 
+    /// How many more messages this search may make pending.
     fn remaining_capacity(&self) -> i64 {
         self.limits.pending_capacity - self.outcome.delivery.newly_pending
     }
@@ -156,12 +160,13 @@ impl Search<'_> {
     fn apply_verdict(&mut self, scan: &mut QueueScan, message: MessageView, verdict: Verdict) {
         let is_in_order = self.limits.is_in_order;
         let group_hash = if is_in_order {
-            ordering_key(&message)
+            message_group_hash(&message)
         } else {
             0
         };
         let mut must_wait = || {
-            !scan.pending_group_keys.insert(group_hash)
+            let is_first_of_group = scan.pending_group_keys.insert(group_hash);
+            !is_first_of_group
                 || self.remaining_count() == 0
                 || self
                     .worker
@@ -176,7 +181,8 @@ impl Search<'_> {
         };
         self.outcome.delivery.newly_pending += 1;
         let Some(due) = due else {
-            return self.select(scan.id, message, 0, group_hash);
+            let earlier_attempts = 0;
+            return self.select(scan.id, message, earlier_attempts, group_hash);
         };
         scan.untried += 1;
         let run = PendingRun {
@@ -190,8 +196,8 @@ impl Search<'_> {
 }
 
 /// A non-zero hash of the message group, and in a retry topic also of the original topic. Messages without a message
-/// group share a key, and so keep their queue's order.
-fn ordering_key(message: &MessageView) -> u32 {
+/// group share a hash, and so keep their queue's order.
+fn message_group_hash(message: &MessageView) -> u32 {
     let group = message.properties().get(property::SHARDING_KEY);
     let mut hash = crc32fast::Hasher::new();
     if let Some(origin) = origin_of(message) {

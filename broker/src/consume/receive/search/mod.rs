@@ -52,6 +52,7 @@ enum Verdict {
     Kept,
     /// The group's deployed filter rejects the message.
     Dropped,
+    /// The message is a retry of this other topic, and is reserved for that topic's worker.
     Parked(TopicHash),
 }
 
@@ -210,16 +211,22 @@ impl<'w> Search<'w> {
     ) -> Result<Vec<(MessageView, Verdict)>, NoVerdict> {
         let worker = self.worker;
         let filters = &worker.service.filters;
+        // Without a filter, the first `max_kept` messages are kept.
         let mut kept = vec![true; max_kept];
         if filters.applies_to_group(&worker.group) {
-            let own_messages = messages
+            let unparked_messages = messages
                 .iter()
                 .filter(|message| worker.park_target(queue_ref, message).is_none());
-            let own_messages = Arc::new(Vec::from_iter(own_messages.cloned()));
-            let call = filters.apply(&worker.group, &own_messages, max_kept, self.limits.deadline);
+            let unparked_messages = Arc::new(Vec::from_iter(unparked_messages.cloned()));
+            let call = filters.apply(
+                &worker.group,
+                &unparked_messages,
+                max_kept,
+                self.limits.deadline,
+            );
             kept = worker.settle_during(call).await?;
             // No verdict at all means that the deadline has passed.
-            self.is_out_of_time |= kept.is_empty() && !own_messages.is_empty();
+            self.is_out_of_time |= kept.is_empty() && !unparked_messages.is_empty();
         }
         Ok(self.with_verdicts(queue_ref, messages, kept))
     }

@@ -1,5 +1,6 @@
 //! The part of a search that handles due messages. A message whose holder is still alive gets its invisible time
-//! renewed. Any other is redelivered, dead-lettered, parked or dropped.
+//! renewed. Any other is redelivered, dead-lettered, dropped by the group's filter, or *parked*. All topics of a group
+//! share its retry queue, and a retry of another topic is parked there until the group receives from that topic.
 
 use std::ops::Range;
 
@@ -66,8 +67,10 @@ impl Search<'_> {
             // In the retry queue, also take runs that are parked for other topics but whose messages have been deleted.
             // Those topics may never be consumed again, and the runs would then stay forever.
             let deleted = queue.runs().take_while(|(start, _)| *start < queue_start);
-            let is_for_other = |due| matches!(due, Due::Parked(topic) if topic != own_topic);
-            let deleted = deleted.filter(|(_, run)| is_for_other(Due::from_stored(run.due_ms)));
+            let is_parked_for_other_topic =
+                |due| matches!(due, Due::Parked(topic) if topic != own_topic);
+            let deleted =
+                deleted.filter(|(_, run)| is_parked_for_other_topic(Due::from_stored(run.due_ms)));
             deleted
                 .chain(due_retries(queue, own_topic, now_ms).filter(is_confirmed))
                 .take(self.remaining_count())
@@ -105,7 +108,8 @@ impl Search<'_> {
         // not drop it.
         let was_delivered = run.delivered_ms != 0;
         let verdicts = if was_delivered {
-            self.with_verdicts(queue_ref, messages, vec![true; count])
+            let keep_all = vec![true; count];
+            self.with_verdicts(queue_ref, messages, keep_all)
         } else {
             self.apply_filter(queue_ref, messages, count).await?
         };
@@ -144,7 +148,7 @@ impl Search<'_> {
         for message in messages.extract_if(.., is_exhausted) {
             let offset = message.queue_offset();
             match worker.dead_letter(queue_ref, offset, run, &why) {
-                Ok(end) => self.plan_removal(queue_ref, end),
+                Ok(end_step) => self.plan_removal(queue_ref, end_step),
                 Err(refusal) => self.plan_step(
                     queue_ref,
                     worker.postpone_dead_letter(offset, run, &refusal),

@@ -37,11 +37,13 @@ pub(super) struct FaultRules {
     pub(super) blocks_syncs: bool,
     pub(super) blocked_syncs: usize,
     pub(super) capacity: Option<u64>,
+    /// Free bytes that are reserved for root.
     pub(super) reserved: u64,
+    /// Whether mapping a file gives a private copy, as the store uses on copy-on-write file systems.
     pub(super) maps_copies: bool,
     pub(super) used: u64,
     pub(super) refused_allocations: u64,
-    /// Number of changes started so far.
+    /// Number of changes started so far. A *change* is an operation that modifies or syncs the disk.
     pub(super) changes: u64,
     /// From this change on there is no power.
     pub(super) powerless_from: Option<u64>,
@@ -61,7 +63,7 @@ impl Faults {
             .extract_if(.., |(at, _)| *at <= change)
             .collect();
         drop(rules);
-        hooks.into_iter().for_each(|(_, act)| act());
+        hooks.into_iter().for_each(|(_, hook)| hook());
         match self.rules.lock().powerless_from {
             Some(from) if from <= change => Err(io::Error::from_raw_os_error(NO_POWER)),
             _ => Ok(()),
@@ -74,11 +76,9 @@ impl Faults {
         }
         let rules = self.rules.lock();
         let path = path.to_string_lossy();
-        match rules
-            .failing
-            .iter()
-            .find(|(failing, part, _)| *failing == operation && path.contains(part.as_str()))
-        {
+        match rules.failing.iter().find(|(failing, path_part, _)| {
+            *failing == operation && path.contains(path_part.as_str())
+        }) {
             Some((_, _, errno)) => Err(io::Error::from_raw_os_error(*errno)),
             None => Ok(()),
         }

@@ -1,4 +1,4 @@
-//! A file of a simulated disk, with its live and its durable image.
+//! A file of a simulated disk. Its *live* content is what reads return, and its *durable* content is what was synced.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,10 +19,10 @@ const SECTOR: usize = 512;
 pub(super) struct SimulatedFile {
     live: Mutex<Arc<HeapBytes>>,
     durable: Mutex<Vec<u8>>,
-    /// The sectors that a write has given a block. Any other sector of zeros is a hole.
+    /// The numbers of the sectors that have been written. Any other sector of zeros is a hole.
     written: Mutex<BTreeSet<usize>>,
-    /// Only the bytes below the mapping's published end are complete. Later ones still belong to the mapping's writer,
-    /// so a sync does not make them durable.
+    /// The file's mapping. Only the bytes below its published end are complete. Later ones still belong to the
+    /// mapping's writer, so a sync does not make them durable.
     region: Mutex<Option<std::sync::Weak<Region>>>,
     modified: Mutex<SystemTime>,
     faults: Arc<Faults>,
@@ -67,15 +67,16 @@ impl SimulatedFile {
         content
     }
 
+    /// `keep` decides whether an unsynced length, and then each unsynced sector, survives.
     pub(super) fn content_after_power_cut(&self, keep: &mut dyn FnMut() -> bool) -> Vec<u8> {
         let live = Arc::clone(&self.live.lock());
-        let mut written = vec![0; live.len()];
-        live.read(&mut written, 0);
+        let mut live_bytes = vec![0; live.len()];
+        live.read(&mut live_bytes, 0);
         let mut content = self.durable.lock().clone();
-        if content.len() != written.len() && keep() {
-            content.resize(written.len(), 0);
+        if content.len() != live_bytes.len() && keep() {
+            content.resize(live_bytes.len(), 0);
         }
-        for (old, new) in content.chunks_mut(SECTOR).zip(written.chunks(SECTOR)) {
+        for (old, new) in content.chunks_mut(SECTOR).zip(live_bytes.chunks(SECTOR)) {
             let len = old.len().min(new.len());
             let (Some(old), Some(new)) = (old.get_mut(..len), new.get(..len)) else {
                 continue;

@@ -180,7 +180,7 @@ impl SimulatedDisk {
         self.faults.rules.lock().maps_copies = true;
     }
 
-    /// How often more space was requested than available.
+    /// How many allocations have failed for lack of space.
     #[must_use]
     pub fn refused(&self) -> u64 {
         self.faults.rules.lock().refused_allocations
@@ -523,10 +523,10 @@ mod tests {
     fn a_cut_keeps_any_subset_of_sectors() {
         let (disk, file) = disk_with_synced_file(&[1; 1024]);
         file.write_all_at(&[2; 1024], 0).unwrap();
-        let mut answers = [false, true].into_iter();
+        let mut keeps_sector = [false, true].into_iter();
         let expected = [[1; 512], [2; 512]].concat();
         assert_eq!(
-            content(&disk.cut(|| answers.next().unwrap())),
+            content(&disk.cut(|| keeps_sector.next().unwrap())),
             Some(expected)
         );
     }
@@ -558,8 +558,8 @@ mod tests {
         file.sync_data().unwrap();
         file.write_all_at(&[2; 1024], 512).unwrap();
         let trailing_hole_if_kept = |sectors: [bool; 2]| {
-            let mut answers = sectors.into_iter();
-            let left = disk.cut(|| answers.next().unwrap());
+            let mut keeps_sector = sectors.into_iter();
+            let left = disk.cut(|| keeps_sector.next().unwrap());
             left.open(Path::new("/s/f")).unwrap().trailing_hole()
         };
         assert_eq!(trailing_hole_if_kept([true, false]), Some(1024));
@@ -596,14 +596,14 @@ mod tests {
     #[test]
     fn the_power_fails_before_a_change_and_nothing_changes_after() {
         let (disk, file) = disk_with_synced_file(&[1; 1024]);
-        let hooks = Arc::new(Mutex::new(0));
-        let counter = Arc::clone(&hooks);
+        let hook_calls = Arc::new(Mutex::new(0));
+        let counter = Arc::clone(&hook_calls);
         disk.before_change(1, move || *counter.lock() += 1);
         disk.fail_power_before(2);
         file.write_all_at(&[2; 512], 0).unwrap();
-        assert_eq!((*hooks.lock(), disk.has_power_failed()), (0, false));
+        assert_eq!((*hook_calls.lock(), disk.has_power_failed()), (0, false));
         file.sync_data().unwrap();
-        assert_eq!((*hooks.lock(), disk.has_power_failed()), (1, false));
+        assert_eq!((*hook_calls.lock(), disk.has_power_failed()), (1, false));
         let failed = [
             file.write_all_at(&[3; 512], 512),
             file.sync_data(),
@@ -618,7 +618,7 @@ mod tests {
         assert_eq!(left.paths(), [PathBuf::from("/s/f")]);
         assert_eq!(content(&left), Some([[2; 512], [1; 512]].concat()));
         left.create(Path::new("/s/g")).unwrap();
-        assert_eq!(*hooks.lock(), 1);
+        assert_eq!(*hook_calls.lock(), 1);
     }
 
     #[test]
@@ -629,8 +629,9 @@ mod tests {
             file.allocate(0, 200).unwrap_err().kind(),
             io::ErrorKind::StorageFull
         );
-        disk.fail(Operation::Sync, "f", 5);
-        assert_eq!(file.sync_data().unwrap_err().raw_os_error(), Some(5));
+        let eio = 5;
+        disk.fail(Operation::Sync, "f", eio);
+        assert_eq!(file.sync_data().unwrap_err().raw_os_error(), Some(eio));
         disk.heal();
         file.sync_data().unwrap();
     }

@@ -31,6 +31,7 @@ use crate::recovery::tail::TornWrites;
 
 /// This many bytes after the log's end are searched to find out whether truncation discards any data.
 const TRAILING_SEARCH_BYTES: i64 = 4 << 20;
+const SEARCH_CHUNK_LEN: usize = 1 << 16;
 
 #[derive(Clone)]
 pub(super) struct Suspect {
@@ -77,12 +78,13 @@ impl Pass<'_, '_> {
     pub(super) fn starts_torn_tail(&mut self, suspect: &Suspect) -> Result<bool, StoreError> {
         let at = suspect.range.from.get();
         let is_torn = match self.scan.tail.torn {
+            // The damage is a hole if an intact record follows it, so the scan must go on.
             TornWrites::LastWrite => false,
             TornWrites::AnyFrom(start) => at >= start,
             TornWrites::ZerosFrom(start) => at >= start && self.has_sector_of_zeros(suspect)?,
         };
-        // If earlier suspects are still unconfirmed, the log ends at the first of them. The crash does not explain that
-        // damage, so it is not a torn tail.
+        // If earlier suspects are still unconfirmed, the log ends at the first of them. The crash does not explain the
+        // earlier damage, so that end is not a torn tail.
         self.found_torn_tail = is_torn && self.suspects.is_empty();
         Ok(is_torn)
     }
@@ -92,18 +94,24 @@ impl Pass<'_, '_> {
     fn has_sector_of_zeros(&mut self, suspect: &Suspect) -> Result<bool, StoreError> {
         let file_size = self.scan.config.mapped_file_size_commit_log as i64;
         let mut at = suspect.range.from.get();
-        let base = at - at % file_size;
+        let file_start = at - at % file_size;
         let to = suspect.range.to.get().max(at + MIN_RECORD_LEN as i64);
-        while at < to.min(base + file_size) {
-            let len = SECTOR_SIZE - (at - base) as usize % SECTOR_SIZE;
+        while at < to.min(file_start + file_size) {
+            let left_in_sector = SECTOR_SIZE - (at - file_start) as usize % SECTOR_SIZE;
             // If the record starts less than four bytes before a sector's end, that sector holds only the high bytes of
             // the size field. These may be zero in a valid record, so they do not prove a lost write.
-            let is_in_valid_size_field = len < size_of::<i32>() && !suspect.bytes.is_empty();
-            if !is_in_valid_size_field && self.scanner.peek(at, len)?.iter().all(|byte| *byte == 0)
+            let is_in_valid_size_field =
+                left_in_sector < size_of::<i32>() && !suspect.bytes.is_empty();
+            if !is_in_valid_size_field
+                && self
+                    .scanner
+                    .peek(at, left_in_sector)?
+                    .iter()
+                    .all(|byte| *byte == 0)
             {
                 return Ok(true);
             }
-            at += len as i64;
+            at += left_in_sector as i64;
         }
         Ok(false)
     }
@@ -148,7 +156,9 @@ impl Pass<'_, '_> {
         if at + BLANK_LEN as i64 > file_end {
             return Ok(false);
         }
-        let head = self.scanner.peek(at, PHYSICAL_OFFSET_AT + 8)?;
+        let head = self
+            .scanner
+            .peek(at, PHYSICAL_OFFSET_AT + size_of::<i64>())?;
         let i32_at = |from: usize| {
             head.get(from..)
                 .and_then(|rest| rest.first_chunk())
@@ -231,17 +241,17 @@ impl Pass<'_, '_> {
         };
         // An end mark with nothing after it is no loss.
         if is_end_mark(self.scanner.peek(end, BLANK_LEN)?) {
-            let next =
+            let next_file_start =
                 self.scan.file_start(end) + self.scan.config.mapped_file_size_commit_log as i64;
             return Ok(self
                 .scanner
-                .peek(next, 1 << 16)?
+                .peek(next_file_start, SEARCH_CHUNK_LEN)?
                 .iter()
                 .any(|byte| *byte != 0));
         }
         let mut at = end;
         while at < end + TRAILING_SEARCH_BYTES {
-            let bytes = self.scanner.peek(at, 1 << 16)?;
+            let bytes = self.scanner.peek(at, SEARCH_CHUNK_LEN)?;
             if bytes.iter().any(|byte| *byte != 0) {
                 return Ok(true);
             }

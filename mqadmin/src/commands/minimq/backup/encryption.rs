@@ -32,10 +32,10 @@ impl Passphrase {
     }
 
     pub(super) fn encrypt(&self, associated_data: &str, plain: &[u8]) -> Result<Vec<u8>, Failure> {
-        let failed =
+        let no_randomness =
             |_| Failure::Refused("cannot encrypt: the system gives no random numbers".to_owned());
         let mut salt = [0; SALT_LEN];
-        SystemRandom::new().fill(&mut salt).map_err(failed)?;
+        SystemRandom::new().fill(&mut salt).map_err(no_randomness)?;
         let mut bytes = plain.to_vec();
         self.derive_key(&salt)
             .seal_in_place_append_tag(zero_nonce(), Aad::from(associated_data), &mut bytes)
@@ -45,8 +45,8 @@ impl Passphrase {
 
     /// `None` if the passphrase or the associated data is wrong, or the file was modified.
     pub(super) fn decrypt(&self, associated_data: &str, encrypted: &[u8]) -> Option<Vec<u8>> {
-        let (salt, rest) = encrypted.strip_prefix(FILE_HEADER)?.split_first_chunk()?;
-        let mut bytes = rest.to_vec();
+        let (salt, ciphertext) = encrypted.strip_prefix(FILE_HEADER)?.split_first_chunk()?;
+        let mut bytes = ciphertext.to_vec();
         let plain = self.derive_key(salt).open_in_place(
             zero_nonce(),
             Aad::from(associated_data),

@@ -69,7 +69,7 @@ impl BackupStorage {
     }
 
     async fn has_manifest(&self) -> Result<bool, Failure> {
-        // Accept only the length 0, so that the file's content is not read.
+        // `find` reads a file only if its length is in the given range, so `0..=0` just tests that the file exists.
         match self.storage.find(manifest::FILE_NAME, 0..=0).await {
             Ok(found) => Ok(!matches!(found, ObjectLookup::Missing)),
             // The S3 account may have access to only one of the two paths that `open` tries.
@@ -145,8 +145,11 @@ impl BackupStorage {
             ObjectLookup::Whole(stored) => Ok(Some(stored)),
             ObjectLookup::UnexpectedLength(length) => {
                 let nearest = length.clamp(*lengths.start(), *lengths.end());
-                let than = if length > nearest { "more" } else { "fewer" };
-                Err(self.damage_error(name, &format!("has {length} bytes, {than} than {nearest}")))
+                let comparison = if length > nearest { "more" } else { "fewer" };
+                Err(self.damage_error(
+                    name,
+                    &format!("has {length} bytes, {comparison} than {nearest}"),
+                ))
             }
         }
     }

@@ -84,6 +84,6 @@ pub(super) fn find_unexpected_entry(
 pub(super) fn shares_file_system(folder: &Path, other: &Path) -> Result<bool, Failure> {
     let other = other.metadata().map_err(cannot("read", other.display()))?;
     let absolute = std::path::absolute(folder).map_err(cannot("read", folder.display()))?;
-    let nearest = absolute.ancestors().find_map(|path| path.metadata().ok());
-    Ok(nearest.is_some_and(|nearest| nearest.dev() == other.dev()))
+    let nearest_existing = absolute.ancestors().find_map(|path| path.metadata().ok());
+    Ok(nearest_existing.is_some_and(|existing| existing.dev() == other.dev()))
 }

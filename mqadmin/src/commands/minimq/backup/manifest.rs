@@ -59,7 +59,7 @@ impl Part {
     }
 }
 
-/// A completed run. At `time`, the broker's commit log had the offsets `log_start..log_end`.
+/// A completed run. At `time` (ms since 1970), the broker's commit log had the offsets `log_start..log_end`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Run {
     pub(super) log_start: i64,
@@ -196,8 +196,8 @@ impl Manifest {
     }
 
     pub(super) fn parts_in(&self, log: Range<i64>) -> &[Part] {
-        let rest = &self.parts[self.parts.partition_point(|part| part.from < log.start)..];
-        &rest[..rest.partition_point(|part| part.to <= log.end)]
+        let from_start = &self.parts[self.parts.partition_point(|part| part.from < log.start)..];
+        &from_start[..from_start.partition_point(|part| part.to <= log.end)]
     }
 
     /// The ranges within `log` that no part covers.
@@ -248,16 +248,16 @@ impl Manifest {
                 .map(|number| number.parse().ok().filter(|n| *n >= 0))
                 .collect::<Option<_>>()?;
             match (kind, &numbers[..]) {
-                ("part", &[from, to, sum]) => manifest.parts.push(Part {
+                ("part", &[from, to, checksum]) => manifest.parts.push(Part {
                     from,
                     to,
-                    checksum: sum as u32,
+                    checksum: checksum as u32,
                 }),
-                ("run", &[log_start, log_end, time, sum]) => manifest.runs.push(Run {
+                ("run", &[log_start, log_end, time, checksum]) => manifest.runs.push(Run {
                     log_start,
                     log_end,
                     time,
-                    queue_list_checksum: sum as u32,
+                    queue_list_checksum: checksum as u32,
                 }),
                 _ => {}
             }
@@ -304,9 +304,9 @@ mod tests {
             assert_eq!(
                 Manifest::parse(str::from_utf8(&bytes).unwrap()),
                 None,
-                "{at}"
+                "byte {at} changed"
             );
-            assert_eq!(Manifest::parse(&text[..at]), None, "{at}");
+            assert_eq!(Manifest::parse(&text[..at]), None, "truncated at {at}");
         }
     }
 }

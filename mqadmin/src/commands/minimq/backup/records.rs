@@ -86,9 +86,8 @@ impl RecordChecker {
             .first_chunk()
             .map_or(0, |len| u32::from_be_bytes(*len) as usize);
         let is_partial_record = may_be_record && (bytes.len() + 1..=max_len).contains(&stated_len);
-        if bytes.is_empty()
-            || !has_all_bytes && (is_partial_record || bytes.len() <= OFFSET_FIELD_END)
-        {
+        let is_too_short_to_search = bytes.len() <= OFFSET_FIELD_END;
+        if bytes.is_empty() || !has_all_bytes && (is_partial_record || is_too_short_to_search) {
             return 0;
         }
         // Skip to the next record, which is recognized by the log offset in its header. If more bytes will come, keep
@@ -141,7 +140,9 @@ mod tests {
     use super::*;
 
     const RECORD: usize = 116;
-    const FILE: usize = 3 * RECORD + 50;
+    /// The rest of the file after three records, which begins with the end-of-file mark.
+    const PADDING: usize = 50;
+    const FILE: usize = 3 * RECORD + PADDING;
 
     /// A full file and one more record.
     fn log() -> Vec<u8> {
@@ -169,14 +170,22 @@ mod tests {
             let len = fields.encode_sealed_into(&mut log[offset..], fields.seal_len(FILE), hash);
             assert_eq!(len, Ok(RECORD));
         }
-        let mark = [50, MAGIC_BLANK].map(i32::to_be_bytes).concat();
+        let mark = [PADDING as i32, MAGIC_BLANK].map(i32::to_be_bytes).concat();
         log[3 * RECORD..][..mark.len()].copy_from_slice(&mark);
         log
     }
 
-    fn damaged_ranges(log: &[u8], from: usize, position: Position, part: usize) -> Vec<Range<i64>> {
+    fn damaged_ranges(
+        log: &[u8],
+        from: usize,
+        position: Position,
+        chunk_len: usize,
+    ) -> Vec<Range<i64>> {
         let mut check = RecordChecker::new(FILE as i64, from as i64..log.len() as i64, position);
-        for bytes in log[from..FILE].chunks(part).chain(log[FILE..].chunks(part)) {
+        for bytes in log[from..FILE]
+            .chunks(chunk_len)
+            .chain(log[FILE..].chunks(chunk_len))
+        {
             check.push(bytes);
         }
         assert_eq!(check.checked_end(), log.len() as i64);
@@ -186,14 +195,17 @@ mod tests {
     #[test]
     fn exactly_the_damaged_records_are_found_wherever_parts_end() {
         let expected = [RECORD, FILE].map(|offset| offset as i64..(offset + RECORD) as i64);
-        for part in [1, 7, 40, RECORD, 200, FILE] {
-            assert_eq!(damaged_ranges(&log(), 0, Position::AtRecordStart, part), []);
+        for chunk_len in [1, 7, 40, RECORD, 200, FILE] {
+            assert_eq!(
+                damaged_ranges(&log(), 0, Position::AtRecordStart, chunk_len),
+                []
+            );
             for byte in 0..RECORD {
                 let mut log = log();
                 log[RECORD + byte] ^= 0x80;
                 log[FILE + byte] ^= 0x80;
                 assert_eq!(
-                    damaged_ranges(&log, 0, Position::AtRecordStart, part),
+                    damaged_ranges(&log, 0, Position::AtRecordStart, chunk_len),
                     expected
                 );
             }

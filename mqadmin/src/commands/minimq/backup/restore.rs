@@ -1,7 +1,7 @@
 //! `mqadmin restore`: builds a broker's store from a backup, optionally as of an earlier time (`--until`).
 //!
-//! The restored log starts at the `log_start` of the run `base`, and ends at or before the `log_end` of the run `last`.
-//! The two runs differ only with `--until` (see `runs_for`).
+//! A restore chooses two runs of the backup, called `base` and `last`. The restored log starts at `base.log_start`, and
+//! ends at or before `last.log_end`. The two runs differ only with `--until` (see `runs_for`).
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -242,10 +242,11 @@ async fn write_store(
         .map_err(store_failure)
 }
 
-/// Builds the queue list of a store whose log ends at `end`. The queues' start offsets come only from `of_start`, the
-/// list of the run `base`. Deletions of topics up to `end` come from both lists.
-pub(super) fn join_queue_lists([of_start, newest]: &[String; 2], end: i64) -> String {
-    catalogue_until(of_start, end, true) + &catalogue_until(newest, end, false)
+/// Builds the queue list of a store whose log ends at `end`. The queues' start offsets come only from the list of the
+/// run `base`. Deletions of topics up to `end` come from both lists.
+pub(super) fn join_queue_lists([base_list, last_list]: &[String; 2], end: i64) -> String {
+    let (with_queues, without_queues) = (true, false);
+    catalogue_until(base_list, end, with_queues) + &catalogue_until(last_list, end, without_queues)
 }
 
 /// Passes the offset and the verified bytes of each part to `on_part`, in order.
@@ -257,11 +258,11 @@ async fn read_parts(
     mut on_part: impl FnMut(i64, &[u8]) -> Result<(), StoreError>,
 ) -> Result<(), Failure> {
     let read = async |part: &Part| {
-        let lengths = part.length()..=part.length();
+        let allowed_lengths = part.length()..=part.length();
         (
             part.from,
             storage
-                .get_verified(&part.name(), lengths, part.checksum)
+                .get_verified(&part.name(), allowed_lengths, part.checksum)
                 .await,
         )
     };
@@ -301,11 +302,9 @@ fn end_offset_at(
         commit_log_folders: vec![store.log_folder()],
         ..ReaderOptions::default()
     };
-    let (mut end, mut snapshot_offset, bar) = (
-        last.log_end,
-        -1,
-        progress_bar(last.log_end - base.log_start),
-    );
+    let mut end = last.log_end;
+    let mut snapshot_offset = -1;
+    let bar = progress_bar(last.log_end - base.log_start);
     let reader = StoreReader::open(root, &options).map_err(store_failure)?;
     let scanned = reader.for_each_record(
         |record| {

@@ -31,7 +31,7 @@ use crate::output::text;
 use crate::syntax::command::Outcome;
 
 /// The minimum number of parts between two saves of the progress file. Each save rewrites the whole file, so a long run
-/// also waits until the list has grown by 1/256.
+/// also waits until the unsaved parts are 1/256 of all its parts.
 const PARTS_PER_PROGRESS_SAVE: usize = 16;
 
 /// The lengths of the part files in the backup's folder `log`, by file name.
@@ -178,15 +178,15 @@ impl Copier<'_> {
     /// Copies a range of the log, normally as one part.
     async fn copy(&self, range: Range<i64>) -> Result<Copied, Failure> {
         let bytes = self.source.read_log(range.clone()).await?;
-        let mut rest = bytes.clone();
+        let mut unstored = bytes.clone();
         let (mut parts, mut new_bytes) = (Vec::new(), 0);
-        let mut length = rest.len();
-        while !rest.is_empty() {
-            let bytes = rest.slice(..length);
-            let part = Part::from_bytes(range.end - rest.len() as i64, &bytes);
+        let mut length = unstored.len();
+        while !unstored.is_empty() {
+            let bytes = unstored.slice(..length);
+            let part = Part::from_bytes(range.end - unstored.len() as i64, &bytes);
             let name = part.name();
-            let was_there = self.listing.contains_key(&name);
-            let is_stored = if was_there {
+            let existed_before = self.listing.contains_key(&name);
+            let is_stored = if existed_before {
                 self.storage.has_content(&name, &bytes).await?
             } else {
                 // Write only if the file does not exist.
@@ -194,9 +194,9 @@ impl Copier<'_> {
             };
             if is_stored {
                 parts.push(part);
-                new_bytes += if was_there { 0 } else { length as i64 };
-                rest.advance(length);
-                length = rest.len();
+                new_bytes += if existed_before { 0 } else { length as i64 };
+                unstored.advance(length);
+                length = unstored.len();
             } else if length > 1 {
                 // A file with this name but other content exists. It must not be overwritten, because a concurrent run
                 // for a different log may be about to list the file in its manifest. Try a shorter part, which has a
@@ -223,8 +223,8 @@ impl Copier<'_> {
         progress: &mut Progress,
     ) -> Result<i64, Failure> {
         let bar = progress_bar(ranges.iter().map(|range| range.end - range.start).sum());
-        let copied = async {
-            let mut copied = 0;
+        let copy_gaps = async {
+            let mut new_bytes = 0;
             for gap in ranges.chunk_by(|previous, next| previous.end == next.start) {
                 let (from, to) = (gap[0].start, gap[gap.len() - 1].end);
                 // Parts may begin inside a record. Only the start of a log file and the `log_end` of an earlier run are
@@ -237,13 +237,13 @@ impl Copier<'_> {
                     Position::Unknown
                 };
                 let checker = RecordChecker::new(self.log_info.file_size, from..to, position);
-                copied += self.copy_gap(gap, checker, progress, &bar).await?;
+                new_bytes += self.copy_gap(gap, checker, progress, &bar).await?;
             }
-            Ok(copied)
+            Ok(new_bytes)
         };
-        let copied = copied.await;
+        let result = copy_gaps.await;
         bar.finish_and_clear();
-        copied
+        result
     }
 
     /// Returns the number of newly stored bytes. A part is added to `progress` only when all records that begin in it
@@ -255,29 +255,29 @@ impl Copier<'_> {
         progress: &mut Progress,
         bar: &ProgressBar,
     ) -> Result<i64, Failure> {
-        let mut copies = stream::iter(ranges.to_vec())
+        let mut copied_ranges = stream::iter(ranges.to_vec())
             .map(|range| self.copy(range))
             .buffered(MAX_CONCURRENT_PARTS);
-        let (mut copied, mut unsaved_parts) = (0, 0);
+        let (mut total_new_bytes, mut unsaved_parts) = (0, 0);
         let mut unchecked = Vec::new();
         while let Some(Copied {
             bytes,
             parts,
             new_bytes,
-        }) = copies.try_next().await?
+        }) = copied_ranges.try_next().await?
         {
             bar.inc(bytes.len() as u64);
-            copied += new_bytes;
+            total_new_bytes += new_bytes;
             let damaged_before = checker.damaged_ranges().len();
             checker.push(&bytes);
             self.source
                 .fail_if_repairable(&checker.damaged_ranges()[damaged_before..])
                 .await?;
             unchecked.extend(parts);
-            let parts =
+            let checked =
                 Vec::from_iter(unchecked.extract_if(.., |part| part.to <= checker.checked_end()));
-            unsaved_parts += parts.len();
-            progress.list.add(&parts);
+            unsaved_parts += checked.len();
+            progress.list.add(&checked);
             if unsaved_parts >= PARTS_PER_PROGRESS_SAVE.max(progress.list.parts.len() / 256) {
                 let text = progress.list.to_text().into();
                 self.storage.put(manifest::PROGRESS_FILE, text).await?;
@@ -287,7 +287,7 @@ impl Copier<'_> {
         progress
             .damaged_ranges
             .extend_from_slice(checker.damaged_ranges());
-        Ok(copied)
+        Ok(total_new_bytes)
     }
 
     /// Fails if the file of a part is missing or has the wrong length, because a restore of this run would fail. The
@@ -324,6 +324,7 @@ impl Copier<'_> {
         }
         // A lifecycle rule of the bucket, or a person, may have deleted files during a long run.
         self.check_files(&manifest, &self.storage.list_lengths("log").await?)?;
+        // Read the queue list back, to verify that a restore can unpack it.
         run.read_queue_list(self.storage).await?;
         manifest.replace(self.storage, previous_manifest).await
     }
@@ -370,10 +371,13 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     }
     // The answer's header has the range of the log, and its body is the compressed queue list.
     let answer = source.ask(Command::request(request::BEGIN_BACKUP)).await?;
-    let unconfirmed = answer.ext.contains(UNCONFIRMED_FIELD).then(|| {
+    let unconfirmed_reason = answer.ext.contains(UNCONFIRMED_FIELD).then(|| {
         format!("the other members have not confirmed the end of the log of {addr}, so a failover may remove it")
     });
-    if let Some(why) = unconfirmed.as_ref().filter(|_| previous_manifest.is_some()) {
+    if let Some(why) = unconfirmed_reason
+        .as_ref()
+        .filter(|_| previous_manifest.is_some())
+    {
         return Err(Failure::Refused(format!(
             "{why}, and no later run could continue this backup. It is unchanged: try again, or rescue that broker's \
              messages with a new backup"
@@ -452,7 +456,8 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     );
     Ok(report
         .with_warnings(
-            unconfirmed.map(|why| format!("{why}: later runs may have to begin a new backup")),
+            unconfirmed_reason
+                .map(|why| format!("{why}: later runs may have to begin a new backup")),
         )
         .with_warnings(notify_error))
 }

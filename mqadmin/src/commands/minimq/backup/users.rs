@@ -37,7 +37,7 @@ fn associated_data(broker: &str, time: i64) -> String {
     format!("{broker} {time}")
 }
 
-/// The time of the last run up to `until` that saved users, or else of the first run that did.
+/// Of the runs that saved users, the time of the last one up to `until`. If all are later, the time of the first.
 pub(super) async fn saved_time(
     storage: &BackupStorage,
     manifest: &Manifest,
@@ -45,11 +45,11 @@ pub(super) async fn saved_time(
 ) -> Result<Option<i64>, Failure> {
     let listing = storage.list_lengths(FOLDER).await?;
     let times = manifest.runs.iter().map(|run| run.time);
-    let mut saved = times.filter(|time| listing.contains_key(&file_name(*time)));
-    let last = saved
+    let mut saved_times = times.filter(|time| listing.contains_key(&file_name(*time)));
+    let last = saved_times
         .clone()
         .rfind(|time| until.is_none_or(|until| *time <= until));
-    Ok(last.or_else(|| saved.next()))
+    Ok(last.or_else(|| saved_times.next()))
 }
 
 impl Users {

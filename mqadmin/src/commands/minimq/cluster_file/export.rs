@@ -89,7 +89,7 @@ fn entry(
 }
 
 async fn topics_section(cx: &Context, sets: &[SetState]) -> Result<Section, Failure> {
-    let copies = |name| {
+    let copies_of = |name| {
         sets.iter()
             .filter_map(move |set| Some((&*set.master.broker_name, set.topics.get(name)?)))
     };
@@ -103,7 +103,7 @@ async fn topics_section(cx: &Context, sets: &[SetState]) -> Result<Section, Fail
     });
     names.retain(|&name| {
         !is_retry_or_dlq_topic(name)
-            || copies(name).any(|(_, topic)| reserve_hours(topic).is_some())
+            || copies_of(name).any(|(_, topic)| reserve_hours(topic).is_some())
     });
     let orders = cx
         .map_concurrently(&names, |name| cx.admin.order_config(name))
@@ -113,7 +113,7 @@ async fn topics_section(cx: &Context, sets: &[SetState]) -> Result<Section, Fail
         let mut settings = common_settings(
             cx,
             &format!("topic {name}"),
-            copies(name).map(|(_, topic)| of_topic(topic)),
+            copies_of(name).map(|(_, topic)| of_topic(topic)),
         );
         if settings.get("readQueueNums") == settings.get("writeQueueNums")
             && let Some(queues) = settings.remove("readQueueNums")
@@ -128,7 +128,7 @@ async fn topics_section(cx: &Context, sets: &[SetState]) -> Result<Section, Fail
             if order
                 == with_queues(
                     &order,
-                    copies(name)
+                    copies_of(name)
                         .map(|(set, topic)| (set, topic.write_queue_nums))
                         .collect(),
                     OtherSets::Keep,
@@ -189,16 +189,17 @@ async fn filters_section(
     sets: &[SetState],
     groups: &mut Section,
 ) -> Result<Section, Failure> {
-    let module = async |name: &str, version| {
+    let fetch_module = async |name: &str, version| {
         let (_, module) = cx.admin.filter_module(name, version).await?;
         Ok::<_, Failure>(json!({ "base64": BASE64_STANDARD.encode(module) }))
     };
     let mut versions = Vec::from_iter(sets.iter().flat_map(|set| &set.filters.versions));
+    // The map keeps the last version of each name, so sort the newest to the end.
     versions.sort_by_key(|version| version.version);
     let newest = BTreeMap::from_iter(versions.into_iter().map(|version| (&version.name, version)));
     let mut section = Section::new();
     for (&name, version) in &newest {
-        section.insert(name.clone(), module(name, version.version).await?);
+        section.insert(name.clone(), fetch_module(name, version.version).await?);
     }
     for attached in sets.iter().flat_map(|set| &set.filters.attached) {
         let attachment = &attached.attachment;
@@ -229,7 +230,7 @@ async fn filters_section(
                 .get(&attachment.name)
                 .is_none_or(|newest| newest.hash != attachment.hash)
         {
-            entry["pinned"] = module(&attachment.name, attachment.version).await?;
+            entry["pinned"] = fetch_module(&attachment.name, attachment.version).await?;
         }
         groups.entry(attachment.group.clone()).or_default()["filters"][&attachment.topic] = entry;
     }

@@ -101,11 +101,11 @@ pub(super) async fn plan(
             planner.plan_attach(&path, desired, entry, FilterVersion::default());
             continue;
         }
-        // Use the group's pinned module, or else the one in the `filters` section. If the file has neither, download
-        // the version that the group uses now (for a new attachment, the newest), so that it can be copied to the sets
-        // that lack it. `version` is `None` if an error was added to the plan.
+        // `version` is `None` if an error was added to the plan.
         let version = match pinned.get(&(group, topic)).or(declared.get(&desired.name)) {
             Some(version) => version.clone(),
+            // The file has no module for this filter. Download the version that the group uses now (for a new
+            // attachment, the newest), so that it can be copied to the sets that lack it.
             None => {
                 let deployed = planner.plan.ok_or_add_error(
                     &path,
@@ -140,6 +140,7 @@ fn with_current_settings(
     desired
 }
 
+/// Warns of likely mistakes in the expression.
 async fn try_on_recent_messages(cx: &Context, expression: &str, group: &str, topic: &str) {
     let Ok(condition) = expression.parse() else {
         return;
@@ -285,8 +286,8 @@ impl Planner<'_> {
             .unwrap_or_else(|| numbers().max().unwrap_or(0).saturating_add(1))
     }
 
-    /// Plans an attachment at each set, by applying `entry` and `version` to `after`. `version` is empty for an
-    /// expression. A change that may drop more messages is recorded as a loss.
+    /// Completes the attachment `after` with the settings in `entry` and with `version`, and plans it at each set.
+    /// `version` is empty for an expression. A change that may drop more messages is recorded as a loss.
     fn plan_attach(
         &mut self,
         path: &[&str],

@@ -55,6 +55,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
         }
         let mut settings = settings_of_group(&after);
         if before.is_none() {
+            // For a new group, the plan lists only the settings that differ from the defaults.
             let defaults = settings_of_group(&default);
             settings.retain(|key, value| defaults.get(key) != Some(value));
             plan.ok_or_add_error(&["groups", name], name::check_group(name));

@@ -105,13 +105,13 @@ async fn make_plan(
     };
     // Planning a changed topic takes several requests, so topics are planned concurrently.
     let entries = Vec::from_iter(&file.topics);
-    let parts = cx.map_concurrently(&entries, |(name, entry)| async {
-        let mut part = Plan::default();
-        topics::plan(cx, &mut part, &state, name, entry).await?;
-        Ok::<_, Failure>(part)
+    let topic_plans = cx.map_concurrently(&entries, |(name, entry)| async {
+        let mut topic_plan = Plan::default();
+        topics::plan(cx, &mut topic_plan, &state, name, entry).await?;
+        Ok::<_, Failure>(topic_plan)
     });
-    for part in parts.await {
-        plan.append(part?);
+    for topic_plan in topic_plans.await {
+        plan.append(topic_plan?);
     }
     for (name, entry) in &file.groups {
         groups::plan(cx, &mut plan, sets, name, entry);
@@ -238,7 +238,8 @@ pub async fn apply_file(
         path: path.to_owned(),
         cluster: ClusterArgs::default(),
     };
-    let report = apply(&cx, &args, false)
+    let allow_loss = false;
+    let report = apply(&cx, &args, allow_loss)
         .await
         .map_err(|failure| failure.describe())?;
     match report.failures() {

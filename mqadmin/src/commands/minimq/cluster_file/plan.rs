@@ -1,4 +1,5 @@
-//! `Plan`: the changes that make a cluster match its file, the file's errors, and the losses.
+//! `Plan`: the changes that make a cluster match its file, the file's errors, and the changes that could lose
+//! messages (*losses*).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;

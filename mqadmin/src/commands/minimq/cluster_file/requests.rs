@@ -99,9 +99,8 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
             Some(step) => step.merged_changes.push(change),
             None => steps.push(Step::new(change)),
         }
-        steps[index]
-            .sets
-            .extend(placement.map(|_| master.broker_name.as_str()));
+        let set_with_topic = placement.map(|_| master.broker_name.as_str());
+        steps[index].sets.extend(set_with_topic);
         // Prefer the master of a set that gets the topic, because a broker validates a topic against its own
         // configuration.
         steps[index].addr = catalog.proposer_among(steps[index].sets.iter().copied());
@@ -140,8 +139,8 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
         .partition(|change| change.master.is_some());
     // The changes at the name servers are order configurations. They must not name queues that a set lacks, so store
     // each only if all changes of its topic have succeeded.
-    name_server_changes.retain(|order| {
-        let is_of_topic = |change: &&&Change| change.subject == order.subject;
+    name_server_changes.retain(|order_change| {
+        let is_of_topic = |change: &&&Change| change.subject == order_change.subject;
         set_changes.iter().filter(is_of_topic).count()
             == sent.applied.iter().filter(is_of_topic).count()
     });
@@ -161,20 +160,20 @@ pub(super) async fn send<'c>(cx: &Context, plan: &'c Plan) -> SendOutcome<'c> {
 }
 
 /// A broker registers a new topic only after it has answered the request that creates it.
-async fn wait_for_routes(cx: &Context, done: &[&Change]) {
+async fn wait_for_routes(cx: &Context, applied: &[&Change]) {
     // The catalog also takes changes for a set that is down. Such a set has an empty address, and registers nothing.
-    let at_running_sets = done.iter().filter(|change| {
+    let at_running_sets = applied.iter().filter(|change| {
         change
             .master
             .as_ref()
             .is_some_and(|master| !master.addr.is_empty())
     });
-    let new = at_running_sets.filter_map(|change| match &change.request {
+    let new_topics = at_running_sets.filter_map(|change| match &change.request {
         Request::Topic(topic) if change.is_new => Some((change.target_name(), &topic.topic_name)),
         _ => None,
     });
     // Collecting into a map keeps only the last new topic of each set, which is the last to be registered.
-    for (set, last_topic) in BTreeMap::from_iter(new) {
+    for (set, last_topic) in BTreeMap::from_iter(new_topics) {
         while !cx
             .admin
             .topic_route(last_topic)
@@ -195,12 +194,12 @@ impl<'c> SendOutcome<'c> {
 
     /// Batches adjacent steps that have the same kind of request and the same sets. Stops at the first failure.
     async fn send_in_order(&mut self, cx: &Context, steps: &[Step<'c>]) {
-        let kinds = steps.chunk_by(|a, b| {
+        let runs = steps.chunk_by(|a, b| {
             discriminant(&a.change.request) == discriminant(&b.change.request) && a.sets == b.sets
         });
-        for batch in kinds.flat_map(|kind| kind.chunks(MAX_BATCH)) {
-            if let Some(list) = batch_request(batch)
-                && call(cx, batch[0].addr, list).await.is_ok()
+        for batch in runs.flat_map(|run| run.chunks(MAX_BATCH)) {
+            if let Some(list_request) = batch_request(batch)
+                && call(cx, batch[0].addr, list_request).await.is_ok()
             {
                 batch.iter().for_each(|step| self.record(step));
                 continue;

@@ -117,12 +117,12 @@ impl SourceFile {
             .take(MAX_LISTED)
             .map(|Diagnostic { path, text }| {
                 // For a key that the file omits, use the line of its nearest parent.
-                let found = (1..=path.len())
+                let error_at_key = (1..=path.len())
                     .rev()
                     .find_map(|len| self.walk(&path[..len]).err());
                 format!(
                     "{}: {}: {text}",
-                    self.file_and_line(found.as_ref()),
+                    self.file_and_line(error_at_key.as_ref()),
                     path.join(".")
                 )
             });
@@ -212,6 +212,7 @@ fn add_or_fail_over_limit<E: Error>(sum: &Cell<usize>, more: usize, limit: usize
 /// value, or the key at `stop_at`.
 #[derive(Clone, Copy)]
 struct Walk<'p> {
+    /// The path of a key, relative to the visited value. Empty if the walk does not stop inside this value.
     stop_at: &'p [String],
     depth: usize,
     size: &'p ExpandedSize,

@@ -89,6 +89,7 @@ impl ClusterState {
         let Some(running_set) = self.sets.first().filter(|_| !stopped.is_empty()).cloned() else {
             return Ok(());
         };
+        // A group's `filters` are keyed by topic.
         let topic_names = Vec::from_iter(
             file.topics
                 .keys()
@@ -155,8 +156,8 @@ pub(super) async fn read(
                 .get(&master.broker_name)
                 .is_some_and(|set| set.state.is_some() && !set.is_retired())
         });
-        // Do not count a set of the catalog as unreached if it is down. Its topics are read from the catalog, and it
-        // gets the changes later.
+        // A set of the catalog that is down does not count as unreached. Its topics are read from the catalog, and the
+        // set gets the changes later.
         if file.is_some() {
             cx.reach.forget(catalog.sets.keys());
         }
@@ -168,9 +169,10 @@ pub(super) async fn read(
         ));
     }
     let mut filters = BTreeMap::new();
-    if file.is_none_or(|file| {
+    let needs_filters = file.is_none_or(|file| {
         !file.filters.is_empty() || file.groups.values().any(|group| !group.filters.is_empty())
-    }) {
+    });
+    if needs_filters {
         filters = filters_by_set(cx, &masters).await?;
     }
     let mut sets = Vec::new();

@@ -36,9 +36,8 @@ pub(super) async fn plan(
         Owner::Topic,
         &entry.attributes,
     );
-    // A set that lacks the topic starts from another set's configuration.
     let existing_config = sets.iter().find_map(|set| set.topics.get(name));
-    let mut planned = PlannedConfigs::new();
+    let mut planned_configs = PlannedConfigs::new();
     let mut is_resized = false;
     let mut write_queues = WriteQueues::new();
     let catalog = state.catalog.as_ref().filter(|_| has_placements(name));
@@ -66,14 +65,12 @@ pub(super) async fn plan(
     }
     for set in chosen {
         let before = set.topics.get(name);
-        let mut after = apply_entry(
-            entry,
-            &attributes,
-            before
-                .or(existing_config)
-                .cloned()
-                .unwrap_or_else(|| new_topic(name).into()),
-        );
+        // A set that lacks the topic starts from another set's configuration.
+        let starting_config = before
+            .or(existing_config)
+            .cloned()
+            .unwrap_or_else(|| new_topic(name).into());
+        let mut after = apply_entry(entry, &attributes, starting_config);
         check_retention(plan, set, name, &after);
         // If the topic is leaving this set, do not give it write queues here again, unless the file names the set and
         // the set is active.
@@ -86,7 +83,7 @@ pub(super) async fn plan(
             queues.write_queue_nums = 0;
         }
         is_resized |= before.map(|topic| topic.write_queue_nums) != Some(after.write_queue_nums);
-        planned.insert(id_of(set), (*after.base).clone());
+        planned_configs.insert(id_of(set), (*after.base).clone());
         // The order configuration keeps its counts for inactive sets, and for sets that the topic is still leaving.
         if (after.write_queue_nums > 0 || !state.is_topic_leaving(set, name))
             && state.is_active(set)
@@ -102,7 +99,7 @@ pub(super) async fn plan(
         name,
         catalog,
         before: &current_configs.collect(),
-        after: &planned,
+        after: &planned_configs,
         retention_hours: attributes
             .get("reserve.time")
             .and_then(|hours| hours.parse().ok()),
@@ -111,7 +108,8 @@ pub(super) async fn plan(
         let path = path_of(name, entry, risk.setting_path());
         // A new queue count could break a topic's order. `apply` avoids that by taking the steps of `topic resize`.
         if plan.add_risk(cx, &format!("topic {name}"), &path, &risk) == Reaction::Resize {
-            plan.resizes.insert(name.to_owned(), planned.clone());
+            plan.resizes
+                .insert(name.to_owned(), planned_configs.clone());
         }
     }
     // Even if the file omits `order`, an existing topic's order configuration must follow its queue counts.
@@ -272,18 +270,19 @@ async fn plan_order(
             &Risk::NoOrderConfig,
         );
     }
-    let settings = |value: &Option<String>| {
+    let settings_of = |value: &Option<String>| {
         Settings::from_iter(
             value
                 .clone()
                 .map(|value| ("orderConf".to_owned(), value.into())),
         )
     };
+    let no_set = None; // The name servers store the order configuration.
     plan.add_change(
-        None,
+        no_set,
         format!("topic {name}"),
-        Some(settings(&before)),
-        &settings(&value),
+        Some(settings_of(&before)),
+        &settings_of(&value),
         Request::OrderConfig {
             topic: name.to_owned(),
             value,

@@ -70,21 +70,25 @@ fn plan_user(
         _ => {}
     }
     let mut scratch_users = Users::default();
-    // `create` needs a password, so use a placeholder if it is unknown. `true` makes the caller a Super user.
+    // `create` needs a password, so use a placeholder if it is unknown.
     let mut with_password = user.clone();
     with_password
         .password
         .get_or_insert_with(|| "unknown".to_owned());
-    plan.ok_or_add_error(&["users", name], scratch_users.create(&with_password, true))?;
+    let by_super_user = true;
+    plan.ok_or_add_error(
+        &["users", name],
+        scratch_users.create(&with_password, by_super_user),
+    )?;
     let mut after = scratch_users.get(name).ok()??;
-    let mut old = before.map(user_settings);
-    let mut new = user_settings(&after);
+    let mut old_settings = before.map(user_settings);
+    let mut new_settings = user_settings(&after);
     // `after` has no password. Add the password only if it changes, and show placeholders for it in the diff.
     if before.is_none_or(|before| before.password != user.password) {
         after.password.clone_from(&user.password);
-        if let Some(old) = &mut old {
-            old.insert("password".to_owned(), json!("(old)"));
-            new.insert("password".to_owned(), json!("(new)"));
+        if let Some(old_settings) = &mut old_settings {
+            old_settings.insert("password".to_owned(), json!("(old)"));
+            new_settings.insert("password".to_owned(), json!("(new)"));
         }
     }
     let request = if before.is_some() {
@@ -92,7 +96,13 @@ fn plan_user(
     } else {
         Request::CreateUser(after)
     };
-    plan.add_change(Some(set), format!("user {name}"), old, &new, request);
+    plan.add_change(
+        Some(set),
+        format!("user {name}"),
+        old_settings,
+        &new_settings,
+        request,
+    );
     Some(scratch_users)
 }
 
@@ -163,13 +173,13 @@ fn policy_settings(acl: &AclInfo) -> Settings {
             let rule = rules
                 .entry(format!("{} ({})", entry.resource, policy_type(policy)))
                 .or_default();
-            let added = format!(
+            let extended_rule = format!(
                 "{rule} {} {} {}",
                 entry.decision,
                 entry.actions.join("+"),
                 entry.source_ips.join("+")
             );
-            added.trim().clone_into(rule);
+            extended_rule.trim().clone_into(rule);
         }
     }
     settings_from_attributes(Some(&rules))

@@ -123,6 +123,7 @@ impl Parser<'_> {
         )
     }
 
+    /// Builds BETWEEN for a left side with `[*]`: one and the same element must meet both bounds.
     pub(super) fn any_between(&self, left: Node, low: Node, high: Node, negated: bool) -> Parsed {
         self.check_ordered(&left, &low)?;
         self.check_ordered(&left, &high)?;

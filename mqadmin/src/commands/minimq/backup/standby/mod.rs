@@ -91,10 +91,8 @@ pub(crate) async fn follow(cx: &Context, args: &FollowArgs) -> Outcome {
     let folder = StandbyFolder::at(&args.dir);
     let mut follower = Follower::new(&folder, args.set.as_deref())?;
     let mut cx = cx.clone();
-    // Until the source has answered once, a failure is more likely the user's mistake than an outage, so it ends the
-    // command.
     let is_new = folder.read()?.is_none();
-    let (mut last_news, mut has_done_round) = (String::new(), false);
+    let (mut last_status, mut has_done_round) = (String::new(), false);
     let mut last_warning = None::<Instant>;
     loop {
         let next_round = Instant::now() + ROUND_INTERVAL;
@@ -103,7 +101,8 @@ pub(crate) async fn follow(cx: &Context, args: &FollowArgs) -> Outcome {
             // Once `has_standby` is set in the catalog, the master reports a problem if the copy lags. The master
             // learns what a round has copied only from the next round's request. So set the flag in the second round,
             // to avoid a false alarm.
-            if std::mem::replace(&mut has_done_round, true) && !range.has_standby {
+            let is_later_round = std::mem::replace(&mut has_done_round, true);
+            if is_later_round && !range.has_standby {
                 set_has_standby(&cx, &range.cluster, &range.set, true).await?;
             }
             Ok(range)
@@ -111,20 +110,23 @@ pub(crate) async fn follow(cx: &Context, args: &FollowArgs) -> Outcome {
         match round.await {
             Ok(_) if args.once => return describe_folder(&folder),
             Ok(LogRange { set, is_fenced, .. }) => {
-                let news = if is_fenced {
+                let status = if is_fenced {
                     format!("{} has all of {set}, whose site is fenced", args.dir)
                 } else {
                     format!("{} has caught up with {set}, and follows it", args.dir)
                 };
-                if last_warning.take().is_some() || news != last_news {
-                    log(&news);
-                    last_news = news;
+                if last_warning.take().is_some() || status != last_status {
+                    log(&status);
+                    last_status = status;
                 }
             }
+            // Retry, except with `--once`, or if the source has never answered: a failure is then more likely the
+            // user's mistake than an outage.
             Err(RoundFailure::Passing(failure))
                 if !(args.once || is_new && folder.read()?.is_none()) =>
             {
-                if last_warning.is_none_or(|then| then.elapsed() >= REPEAT_FAILURE_AFTER) {
+                if last_warning.is_none_or(|warned_at| warned_at.elapsed() >= REPEAT_FAILURE_AFTER)
+                {
                     log(&format!("the copy falls behind: {}", failure.describe()));
                     last_warning = Some(Instant::now());
                 }
@@ -269,18 +271,18 @@ fn copy_to_store(
 
 pub(crate) async fn promote(cx: &Context, args: &PromoteArgs) -> Outcome {
     let folder = StandbyFolder::at(&args.dir);
-    let (state, before) = folder.read_complete()?;
+    let (state, before_promotion) = folder.read_complete()?;
     if cx.dry_run {
         let plan = format!(
             "the site of catalog {} would be fenced, and the rest copied",
-            before.catalog
+            before_promotion.catalog
         );
-        return Ok(summary(&folder.root, &state, &before).line(plan));
+        return Ok(summary(&folder.root, &state, &before_promotion).line(plan));
     }
     let mut follower = Follower::new(&folder, None)?;
-    let taken_over = take_over(cx, &mut follower, &before).await;
+    let taken_over = take_over(cx, &mut follower, &before_promotion).await;
     let (state, complete) = folder.read_complete()?;
-    let (end, catalog) = (state.end, &before.catalog);
+    let (end, catalog) = (state.end, &before_promotion.catalog);
     let about_source = match &taken_over {
         Ok(()) => "The first site is fenced, and the copy has all its messages.".to_owned(),
         // A site that refuses the account is still running, so `--force` does not apply.

@@ -134,8 +134,8 @@ impl<'f> Follower<'f> {
         });
         self.save(&mut open, range.end)?;
         if !queue_list.is_empty() {
-            // The source sends a new list whenever the log's start has moved. `resume` deletes the files that are no
-            // longer needed.
+            // The source sends a new queue list whenever the log's start has moved. `resume` deletes the files that are
+            // no longer needed.
             open.log = self.folder.resume(&open.state)?;
         }
         open.last_range = Some(range.clone());
@@ -156,14 +156,15 @@ impl<'f> Follower<'f> {
     }
 
     fn begin(&self, range: &LogRange, queue_list: &[u8]) -> Result<OpenCopy, Failure> {
-        Restoring::begin(
-            &self.folder.root,
+        let empty_log = (range.first, range.first);
+        Restoring::begin(&self.folder.root, range.file_size, empty_log).map_err(store_failure)?;
+        let list_checksum = self.folder.save_queue_list(queue_list)?;
+        let state = State::empty(
+            range.set.clone(),
             range.file_size,
-            (range.first, range.first),
-        )
-        .map_err(store_failure)?;
-        let queue_list = self.folder.save_queue_list(queue_list)?;
-        let state = State::empty(range.set.clone(), range.file_size, range.first, queue_list);
+            range.first,
+            list_checksum,
+        );
         self.folder.save(&state)?;
         let log = self.folder.resume(&state)?;
         Ok(OpenCopy {
@@ -173,6 +174,7 @@ impl<'f> Follower<'f> {
         })
     }
 
+    /// Returns why the source's log does not continue the copy, or `None` if it does.
     async fn find_mismatch(
         &self,
         source: &Source<'_>,
@@ -193,16 +195,16 @@ impl<'f> Follower<'f> {
                 range.first
             )
         } else {
-            let last_file = (end - 1) - (end - 1) % state.file_size;
+            let last_file_start = (end - 1) - (end - 1) % state.file_size;
             let tail = (end - COMPARED_BYTES)
-                .max(last_file)
+                .max(last_file_start)
                 .max(state.first)
                 .max(range.first)..end;
-            let own = || {
+            let read_local_tail = || {
                 read_unfinished_log(&self.folder.root, state.file_size, tail.clone())
                     .map_err(store_failure)
             };
-            if tail.is_empty() || source.read_log(tail.clone()).await? == own()? {
+            if tail.is_empty() || source.read_log(tail.clone()).await? == read_local_tail()? {
                 return Ok(None);
             }
             "the source's log differs from it, as it does after a restore or the loss of messages"
@@ -224,10 +226,10 @@ impl<'f> Follower<'f> {
             .buffered(MAX_CONCURRENT_PARTS);
         let mut last_progress = Instant::now();
         while let Some((offset, bytes)) = reads.try_next().await? {
-            let known_damage = checker.damaged_ranges().len();
+            let earlier_damage_count = checker.damaged_ranges().len();
             checker.push(&bytes);
             source
-                .fail_if_repairable(&checker.damaged_ranges()[known_damage..])
+                .fail_if_repairable(&checker.damaged_ranges()[earlier_damage_count..])
                 .await?;
             open.log.write(offset, &bytes).map_err(store_failure)?;
             // Do not save the progress at the end of a log file. The last bytes there are padding, which may be alike
@@ -235,8 +237,9 @@ impl<'f> Follower<'f> {
             let checked = checker.checked_end();
             if last_progress.elapsed() >= PROGRESS_INTERVAL && checked % file_size != 0 {
                 self.save(open, checked)?;
-                let [done, all] = [checked, end].map(|offset| text::size((offset - start) as u64));
-                warn(&format!("catching up: {done} of {all}"));
+                let [copied, total] =
+                    [checked, end].map(|offset| text::size((offset - start) as u64));
+                warn(&format!("catching up: {copied} of {total}"));
                 last_progress = Instant::now();
             }
         }

@@ -28,6 +28,7 @@ pub(super) struct State {
     version: u32,
     pub(super) set: String,
     pub(super) file_size: i64,
+    /// The start offset of the copied log, always at a file boundary.
     pub(super) first: i64,
     /// The end offset of the copied log, always at a record boundary.
     pub(super) end: i64,
@@ -52,15 +53,15 @@ pub(super) struct Complete {
 }
 
 impl State {
-    pub(super) fn empty(set: String, file_size: i64, first: i64, queue_list: u32) -> Self {
+    pub(super) fn empty(set: String, file_size: i64, first: i64, list_checksum: u32) -> Self {
         Self {
             version: VERSION,
             set,
             file_size,
             first,
             end: first,
-            start_list: queue_list,
-            newest_list: queue_list,
+            start_list: list_checksum,
+            newest_list: list_checksum,
             complete: None,
         }
     }
@@ -121,6 +122,7 @@ impl StandbyFolder {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(cannot("read", path.display()))?,
         };
+        // The copied log may be empty, but `is_valid_log_range` refuses an empty range, so add 1 to the end.
         let is_valid = |state: &State| {
             state.version == VERSION
                 && state.end >= state.first
