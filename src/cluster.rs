@@ -31,7 +31,9 @@ pub struct ClusterBuilder {
     data: Data,
     host: IpAddr,
     ports: Ports,
+    /// The number of broker sets.
     brokers: usize,
+    /// The number of brokers in each set.
     replicas: usize,
     name_servers: usize,
     filter_servers: usize,
@@ -159,7 +161,7 @@ impl ClusterBuilder {
         if let Some(warning) = security.warning() {
             tracing::warn!("{warning}");
         }
-        // The roles share all metrics keys but the port, of which each needs its own.
+        // The roles share all metrics keys except the port.
         self.shared_settings = security::explicit_settings(&first_broker, |key| {
             key.starts_with("metrics") && key != "metricsPromExporterPort"
         });
@@ -220,7 +222,7 @@ struct Addresses {
     metrics: Vec<String>,
 }
 
-/// The body of the cluster's thread. A failure to start goes to `started_tx`, and the result is that of the stop.
+/// The body of the cluster's thread. Sends the result of the start to `started_tx`, and returns the result of the stop.
 fn run(
     builder: &ClusterBuilder,
     folder: &Path,

@@ -151,7 +151,7 @@ enum Action {
     },
 }
 
-/// A demonstration of its own.
+/// A demo that is not part of the default tour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Demo {
     Failover,

@@ -57,9 +57,8 @@ mod role {
     ) -> Result<Config<ProxyConfig>, String> {
         let mut file_values = JsonFile::read(json_file)?.values;
         let broker_config = broker.to_arc();
-        // The JSON file may repeat broker settings, but the proxy refuses to start with `aclEnable` or
-        // `authenticationEnabled` on, because only brokers authenticate clients. So drop the broker settings for which
-        // the file repeats the broker's value.
+        // Drop the file's entries that only repeat a broker setting with the broker's value. The proxy would refuse
+        // to start with `aclEnable` or `authenticationEnabled` on, because only brokers authenticate clients.
         broker_config.show(&mut |key, broker_value| {
             let is_broker_setting =
                 key.name == "aclEnable" || find_key::<ProxyConfig>(key.name).is_none();

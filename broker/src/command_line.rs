@@ -205,8 +205,8 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
     if arguments.restore_archive {
         return restore(config);
     }
-    // Without a configuration file, run-time changes are saved in the store's folder, so reload the configuration with
-    // write access to that folder. A store of RocketMQ's DLedger mode is unsupported, and must not be modified.
+    // Without a configuration file, run-time changes are saved in the store. Load again to save the list of those to
+    // ignore (`config/upgrade.rs`). A store of RocketMQ's DLedger mode is unsupported, and must not be modified.
     let config = match arguments.options.config_file.is_none()
         && start_check::refuse_dledger(&config.get()).is_ok()
     {

@@ -109,8 +109,8 @@ async fn maintain_journal(broker: Arc<Broker>) {
         // Refresh the broker keys first, since they determine how much of the log may be deleted. On a slave, the
         // journal may have changed them.
         broker.catalog.keys.refresh();
-        // If a slave's master writes a journal, the slave keeps its whole log until it has loaded that journal, because
-        // it cannot yet tell which topics are archived.
+        // A slave with an archive keeps its whole log until it has loaded its master's journal, if the master writes
+        // one. Until then the slave cannot tell which topics are archived.
         archive_hold
             .advance(broker.config.get().is_slave() && broker.master.writes_journal())
             .await;

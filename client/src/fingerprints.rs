@@ -1,6 +1,5 @@
-//! [`Fingerprints`]: caches the fingerprint (identifier) that the name servers list for each broker address. On
-//! connecting, the client compares it with the broker's own, to detect an address that leads to another cluster's
-//! broker.
+//! [`Fingerprints`]: caches the fingerprint that the name servers list for each broker address. On connecting,
+//! `dialling` compares it with the broker's own.
 
 use std::collections::BTreeMap;
 

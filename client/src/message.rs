@@ -128,7 +128,7 @@ impl Message {
         )
     }
 
-    /// `WISHES` lists the properties that request a delivery time.
+    /// Replaces any earlier delivery time. `WISHES` lists the properties that request a delivery time.
     fn with_timer(mut self, property: &'static str, time: Duration) -> Self {
         self.reserved_properties
             .retain(|(existing, _)| !WISHES.contains(existing));

@@ -121,7 +121,7 @@ impl Allocation {
         }
     }
 
-    /// The queues of the member at `index` in `member_ids`, which is `client_id`. Both lists are sorted.
+    /// The queues of `client_id`, which is at `index` in `member_ids`. Both lists are sorted.
     fn share(
         &self,
         client_id: &str,

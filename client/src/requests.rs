@@ -207,6 +207,7 @@ fn consume_directly(
     Ok(())
 }
 
+/// Passes a consumer's reply to the waiting `Producer::request`.
 fn handle_reply(core: &Arc<Core>, command: &Command) -> Result<(), String> {
     let header: ReplyMessageRequest = header(command)?;
     let mut properties = PropertiesBuf::new();
@@ -249,7 +250,6 @@ fn handle_reply(core: &Arc<Core>, command: &Command) -> Result<(), String> {
     };
     let record: Bytes = record.encode().map_err(|error| error.to_string())?;
     let view = MessageView::parse(record).map_err(|error| error.to_string())?;
-    // The reply's queue is unknown, and so are that queue's bounds.
     let (queue, min_offset, max_offset) = (None, 0, 0);
     let reply = Delivery::new(&core.settings, view, queue, min_offset, max_offset)
         .map_err(|error| error.to_string());

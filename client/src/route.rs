@@ -33,13 +33,13 @@ impl Route {
             .sort_by(|a, b| a.broker_name.cmp(&b.broker_name));
         let writable = writable_queues(topic, &data);
         let mut readable = Vec::new();
-        for queues in &data.queue_datas {
-            if perm::is_readable(queues.perm) {
+        for queue_data in &data.queue_datas {
+            if perm::is_readable(queue_data.perm) {
                 push_queues(
                     &mut readable,
                     topic,
-                    &queues.broker_name,
-                    queues.read_queue_nums,
+                    &queue_data.broker_name,
+                    queue_data.read_queue_nums,
                 );
             }
         }
@@ -90,12 +90,12 @@ impl Route {
             .map_or(&[], Vec::as_slice)
     }
 
-    /// The provisional route of `topic`, with up to `queues` queues at each broker. `self` is the route of
+    /// The provisional route of `topic`, with up to `max_queues` queues at each broker. `self` is the route of
     /// `AUTO_CREATE_TOPIC`, the template from which brokers create topics.
-    pub(crate) fn for_new_topic(&self, topic: &str, queues: i32) -> Self {
+    pub(crate) fn for_new_topic(&self, topic: &str, max_queues: i32) -> Self {
         let mut data = self.data.clone();
         for queue_data in &mut data.queue_datas {
-            let count = queue_data.read_queue_nums.min(queues);
+            let count = queue_data.read_queue_nums.min(max_queues);
             queue_data.read_queue_nums = count;
             queue_data.write_queue_nums = count;
         }

@@ -1,12 +1,12 @@
 //! [`RouteTable`]: the client's cache of topic routes, and of the broker addresses in them.
 
-use minimq_protocol::internal::MASTER_ID;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dashmap::DashMap;
+use minimq_protocol::internal::MASTER_ID;
 use parking_lot::RwLock;
 use tokio::time::Instant;
 
@@ -124,8 +124,8 @@ impl RouteTable {
         let Some(lost) = self.lost.get(topic) else {
             return Vec::new();
         };
-        let expected = lost.iter().filter(|(_, since)| since.elapsed() < within);
-        expected.map(|(broker, _)| broker.clone()).collect()
+        let recent = lost.iter().filter(|(_, since)| since.elapsed() < within);
+        recent.map(|(broker, _)| broker.clone()).collect()
     }
 
     /// Returns true at most once in `interval` for each topic.

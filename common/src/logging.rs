@@ -166,7 +166,7 @@ pub fn set_level(level: &LogFilter) -> Result<(), LoggingError> {
     })
 }
 
-/// Starts the log output of this process. Files are named `PREFIX.log…`.
+/// Starts the log output of this process. The names of log files start with `prefix`.
 ///
 /// # Errors
 /// [`LoggingError`].

@@ -1,6 +1,6 @@
 //! Suggestions for misspelt names.
 
-/// The known name that differs in the fewest letters, ignoring case. `None` if too many differ.
+/// The known name with the smallest edit distance to `name`, ignoring case. `None` if none is close.
 #[must_use]
 pub fn most_similar<'k>(name: &str, known: impl IntoIterator<Item = &'k str>) -> Option<&'k str> {
     let lower = name.to_lowercase();

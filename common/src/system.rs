@@ -197,7 +197,7 @@ pub fn writes_in_place(file: &File) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Loads pages of a mapping ahead of their use. Where that is not possible, the first write loads them.
+/// Loads pages of a mapping ahead of their use. Where that is not possible, the first access loads them.
 pub fn populate(map: &MmapRaw, range: Range<usize>, for_writing: bool) -> io::Result<()> {
     on_linux!({
         let advice = if for_writing {

@@ -22,8 +22,8 @@ const MIN_FAST_STREAK: u32 = 16;
 const FAST_BATCH_TIME: Duration = Duration::from_micros(500);
 /// After this many consecutive failures, a filter is reported as failing.
 const FAILING_THRESHOLD: u64 = 20;
-/// When consecutive pulls fail at the same message, the filter is reported as failing for this long after the last one.
-/// Consumers retry within seconds, so the report lasts as long as that message blocks its queue.
+/// When consecutive pulls fail at the same message, the filter is reported as failing for this long after the last
+/// failure. Consumers retry within seconds, so the report lasts as long as that message blocks its queue.
 const BLOCKED_WINDOW: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -52,7 +52,7 @@ struct BackOff {
 struct FailedMessage {
     offset: i64,
     failed_at: Instant,
-    /// Whether the pull before it failed at the same offset.
+    /// Whether the previous pull also failed at this offset.
     is_repeated: bool,
 }
 

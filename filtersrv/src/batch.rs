@@ -40,7 +40,7 @@ struct TimeLimits {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum BatchEnd {
     AllDecided,
-    /// The time was used up, or enough messages are kept. The messages from this queue offset on are undecided.
+    /// A time limit was reached, or enough messages are kept. The messages from this queue offset on are undecided.
     Undecided(i64),
     /// The filter could not be started, or it failed on the message at this queue offset and the error policy is
     /// `fail`.

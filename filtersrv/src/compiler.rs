@@ -147,8 +147,8 @@ fn run_job(engine: &Engine, compilations: &Mutex<Compilations>, job: Job) {
     });
     let mut compilations = compilations.lock();
     compilations.in_flight.remove(&job.hash);
-    // An error may be temporary, so cache it only if every requester has stopped waiting. The next request for the
-    // module then receives the error, and takes it out of the cache.
+    // An error may be temporary, so it is normally not cached. But if no requester still waits, keep the error for the
+    // next request, which takes it out of the cache.
     if compiled.is_ok() || job.done.is_closed() {
         compilations.cache(job.hash, compiled.clone());
     }
@@ -201,7 +201,7 @@ mod tests {
         for number in 0..=MAX_CACHED_MODULES {
             numbered(number).wait().await.unwrap();
         }
-        // That was one module more than the cache holds, so only the oldest is gone.
+        // The loop has compiled one module more than the cache holds, so only the oldest is gone.
         assert!(matches!(numbered(1), Compilation::Finished(Ok(_))));
         assert!(matches!(numbered(0), Compilation::Waiting(_)));
     }

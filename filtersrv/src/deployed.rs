@@ -30,8 +30,8 @@ const WRONG_PARAMETERS: &str = "it does not start with these parameters (-1 stan
 
 /// The broker gives up after 12 s, so this leaves 2 s for transferring a large module on a busy machine.
 const MAX_COMPILE_WAIT: Duration = Duration::from_secs(10);
-/// `LOAD_FILTER` waits for the compiler up to this multiple of `filterCompileWait`. It waits longer than an upload
-/// because consumers repeat an upload that has timed out, but `mqadmin` of earlier releases never repeats a deployment.
+/// `LOAD_FILTER` waits for the compiler up to this many times as long as an upload does (`filterCompileWait`).
+/// Consumers repeat an upload that has timed out, but `mqadmin` of earlier releases never repeats a deployment.
 const DEPLOY_WAIT_FACTOR: u32 = 3;
 
 #[derive(Default)]

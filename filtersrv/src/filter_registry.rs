@@ -51,7 +51,7 @@ pub(crate) struct UploadInfo {
     /// The checksum as sent; 0 if it is missing.
     pub(crate) crc: i32,
     pub(crate) hash: FilterHash,
-    /// The connection of the upload. `None` if it has ended, or if the filter comes from the repository.
+    /// `None` if the uploader's connection has closed, or if the filter comes from the repository.
     pub(crate) connection: Option<u64>,
 }
 
@@ -80,8 +80,8 @@ impl FilterRegistry {
         }
     }
 
-    /// Refreshes the uploaded filter if it is already in use. Returns `false` if the upload must be compiled and
-    /// installed.
+    /// If the uploaded filter is already in use, makes it the group's latest. Returns `false` if the upload must be
+    /// compiled and installed.
     pub(crate) fn refresh_if_known(&mut self, info: &UploadInfo, now: Instant) -> bool {
         let Some(entry) = self.entries.get_mut(&info.key) else {
             return false;

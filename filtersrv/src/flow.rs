@@ -53,8 +53,6 @@ impl FlowControl {
         self.usages.lock().all.pulls
     }
 
-    /// Starts a pull of a group.
-    ///
     /// # Errors
     /// The remark for a `SYSTEM_BUSY` answer, which names the limit that was reached.
     pub(crate) fn try_acquire(self: &Arc<Self>, group: &Arc<str>) -> Result<PullPermit, String> {
@@ -113,8 +111,7 @@ impl PullPermit {
         let total_bytes = usages.all.bytes - self.bytes;
         let usage = usages.groups.entry(self.group.clone()).or_default();
         let group_bytes = usage.bytes - self.bytes;
-        // If no other pull holds any bytes, accept any size. Otherwise a batch above the limit could never be
-        // delivered.
+        // Accept any size if no other pull holds bytes, so that a batch above the limit can still be delivered.
         let fits = |held: usize, limit| held == 0 || held.saturating_add(bytes) <= limit;
         let refused = if !fits(group_bytes, limits.bytes_per_group) {
             Some(overload_remark(&format!(

@@ -274,7 +274,7 @@ async fn needs_own_filter(state: &State, pull: &Pull) -> bool {
     if pull.commit_offset.is_some() {
         return false;
     }
-    // If the connection has uploaded a filter, the pull uses it in any case, so the broker need not be asked.
+    // A connection that has uploaded a filter always uses that filter, so the group's mode does not matter.
     let has_uploaded = !state
         .registry
         .lock()
@@ -455,8 +455,8 @@ async fn handle_broker_answer(
     };
     (offsets.min, offsets.max) = (header.min_offset, header.max_offset);
     if code != response::SUCCESS {
-        // The broker has no messages. If earlier rounds dropped some, report that progress first. The consumer's next
-        // pull will then get the broker's response code.
+        // The broker has returned no messages. If earlier rounds dropped messages, report that progress first. The
+        // consumer's next pull will then get the broker's response code.
         return Step::Answer(if offsets.progressed() {
             offsets.retry_immediately()
         } else {

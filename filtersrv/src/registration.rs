@@ -10,6 +10,7 @@ use minimq_protocol::header::{
     JUDGES, PullMessageRequest, RegisterFilterServerRequest, RegisterFilterServerResponse,
 };
 use minimq_protocol::internal::gateway::OPEN_ACCESS_FIELD;
+use minimq_protocol::name::{FILTERSRV_CONSUMER_GROUP, SELF_TEST_TOPIC};
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_remoting::{CallError, Client, Connection, Credentials, RequestSigner};
 use parking_lot::Mutex;
@@ -40,7 +41,7 @@ pub(crate) struct Registration {
     /// The client for registrations and for the broker's requests. Pulls use a separate connection.
     client: Client,
     identity: watch::Sender<Option<BrokerIdentity>>,
-    /// Why the last registration failed. Also set until the first one has succeeded.
+    /// Why the last registration failed. Also set before the first attempt.
     failure: Mutex<Option<String>>,
 }
 
@@ -188,8 +189,8 @@ impl Registration {
     /// Pulls from a test topic that every broker has, and logs an error if this server's account may not subscribe.
     async fn log_if_subscribe_denied(&self, connection: &Connection) {
         let header = PullMessageRequest {
-            consumer_group: "FILTERSRV_CONSUMER",
-            topic: "SELF_TEST_TOPIC",
+            consumer_group: FILTERSRV_CONSUMER_GROUP,
+            topic: SELF_TEST_TOPIC,
             max_msg_nums: 1,
             sys_flag: pull_flag::SUBSCRIPTION,
             subscription: Some("*"),

@@ -87,10 +87,10 @@ impl Repository {
                     return;
                 }
                 // If a group still lacks this module, fetch it unconditionally.
-                let lacking = keys.iter().any(|key| state.lacks_filter(key));
+                let is_missing = keys.iter().any(|key| state.lacks_filter(key));
                 let previous = validators
                     .get(&name)
-                    .filter(|_| !lacking)
+                    .filter(|_| !is_missing)
                     .cloned()
                     .unwrap_or_default();
                 match self.fetch_and_install(&state, &name, &keys, previous).await {

@@ -169,8 +169,8 @@ impl FilterServer {
 }
 
 impl State {
-    /// Makes the other roles in this process connect to the listening socket, until the returned value is dropped. The
-    /// advertised address may work only from outside, as behind NAT.
+    /// Redirects the other roles in this process from the advertised address to the listening socket, until the
+    /// returned value is dropped. The advertised address may work only from outside, as behind NAT.
     fn register_local_redirect(&self, listening: SocketAddr) -> Arc<LocalServer> {
         let advertised = self.registration.address().to_owned();
         let ip = advertised.parse::<SocketAddr>().ok().map(|addr| addr.ip());

@@ -28,8 +28,8 @@ pub(crate) struct Statistics {
     pub(crate) failed: u64,
     pub(crate) consecutive_failures: u64,
     pub(crate) last_error: Option<String>,
-    /// A histogram of the time per message, in ns with one significant digit. `None` only if the library rejects the
-    /// bounds in `default`.
+    /// The time per message, from 1 ns to 10 s, with one significant digit. `None` only if the library rejects those
+    /// bounds.
     times: Option<Histogram<u32>>,
     /// The number of received messages when the statistics were last logged.
     received_at_last_log: u64,

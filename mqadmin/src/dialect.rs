@@ -54,7 +54,7 @@ const HEADINGS: &[(&str, &[&str])] = &[
 /// Columns that a table may drop if it is too wide, the least useful first.
 pub(crate) const OPTIONAL_COLUMNS: &[&str] = &["#OffsetID", "#Hash", "#PolicyType"];
 
-/// The values of a topic's `perm`.
+/// The names of the values of a topic's `perm`.
 pub(crate) const PERMISSIONS: &[(&str, i32)] =
     &[("read-write", 6), ("read-only", 4), ("write-only", 2)];
 

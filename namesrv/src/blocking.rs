@@ -10,7 +10,7 @@ thread_local! {
     pub(crate) static RUNS_INLINE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Fails if `work` panics, or the runtime shuts down.
+/// Runs `work` on a blocking thread. Fails if `work` panics, or the runtime shuts down.
 pub(crate) async fn in_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {

@@ -152,7 +152,7 @@ impl NameServer {
 }
 
 impl Running {
-    /// The address on which it listens.
+    /// The address on which the name server listens.
     pub fn local_addr(&self) -> SocketAddr {
         self.server.local_addr()
     }

@@ -38,7 +38,7 @@ struct Field {
     value: Span,
 }
 
-/// A range of the header bytes or of the arena. Both are shorter than 2³¹ bytes.
+/// A range of the header bytes or of the arena. Both are shorter than 2³¹ bytes, which leaves a bit for `IN_ARENA`.
 #[derive(Clone, Copy)]
 pub(crate) struct Span {
     start: u32,
@@ -238,7 +238,7 @@ impl ExtFields {
         self.fields.push(Field { key, value });
     }
 
-    /// Adds a field in place of those of the same name.
+    /// Adds a field, and removes all earlier fields with this name.
     pub fn set(&mut self, key: &str, value: &str) {
         self.remove(key);
         self.push(key, value);

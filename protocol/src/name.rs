@@ -251,8 +251,8 @@ pub fn dlq_topic(group: &str) -> String {
     topic_of_group(DLQ_PREFIX, group)
 }
 
-/// Joins prefix and group. If the result is too long for a topic, the end of the group's name is replaced by a hash.
-/// Brokers refuse new groups with such long names, but an existing store may have one.
+/// Joins prefix and group. If the result is too long for a topic, uses the group's first 100 bytes and a hash of its
+/// whole name. Brokers refuse new groups with such long names, but an existing store may have one.
 fn topic_of_group(prefix: &str, group: &str) -> String {
     if prefix.len() + group.len() <= MAX_TOPIC_LEN {
         return format!("{prefix}{group}");

@@ -1,5 +1,5 @@
 //! Whether the proxy dismisses its clients. The program that embeds the proxy orders a dismissal when this machine
-//! cannot serve them, but another could.
+//! cannot serve the clients, but another machine could.
 
 use std::time::Duration;
 

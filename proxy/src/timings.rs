@@ -31,8 +31,8 @@ pub struct Timings {
     pub short_poll: Duration,
     /// A broker counts as failed if it has not answered this long after the end of a poll's duration.
     pub poll_grace: Duration,
-    /// How long the proxy waits for a poll's answer, even if the receive has ended. Messages that arrive too late are
-    /// handed back to the broker.
+    /// How long the proxy waits for a poll's answer, even if the receive has ended. Messages that arrive after the
+    /// receive has ended are handed back to the broker.
     pub late_poll_answer: Duration,
     /// A route in use is fetched again after this time, and so is the list of all masters.
     pub route_refresh: Duration,

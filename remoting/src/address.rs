@@ -58,7 +58,7 @@ pub async fn resolve(address: &str) -> io::Result<SocketAddr> {
 }
 
 fn ipv4_first(found: impl Iterator<Item = SocketAddr>) -> Option<SocketAddr> {
-    // `false` sorts first, and the first of several minima wins.
+    // `is_ipv6` is false for IPv4, which therefore sorts first. Among equals, `min_by_key` takes the first.
     found.map(canonical_addr).min_by_key(SocketAddr::is_ipv6)
 }
 

@@ -1,7 +1,7 @@
 //! The table of the calls on one connection.
 //!
-//! A caller adds a call with `begin`. `poll` removes a call that has ended, and `forget` any call. The connection
-//! ends a call with its answer (`deliver_answers`), at its deadline (`expire_calls`), or when it closes (`end_all`).
+//! A caller adds a call with `begin`, and removes it by taking its outcome (`poll`) or by giving up (`forget`). A call
+//! ends with its answer (`deliver_answers`), at its deadline (`expire_calls`), or with its connection (`end_all`).
 //! The connection has one timer, set to the earliest deadline. When the timer fires, all waiting calls are scanned for
 //! the next deadline.
 //!
@@ -55,8 +55,8 @@ struct Table {
     /// Calls without an outcome.
     waiting: usize,
     last_opaque: i32,
-    /// The start of the first call since bytes last arrived. This time and `silent_since` are microseconds after
-    /// `Calls::base`.
+    /// The start time of the first call made since bytes last arrived. This time and `silent_since` are microseconds
+    /// after `Calls::base`.
     unanswered_since: u64,
     /// The start of the silence that counts towards the dead-peer timeout. `None` until a call times out.
     silent_since: Option<u64>,
@@ -440,7 +440,7 @@ mod tests {
         calls.record_received();
         assert!(!is_dead_at_next_check(&calls).await);
         assert!(calls.next_deadline().is_none(), "no call is waiting");
-        // A long silence proves nothing until a call has timed out, which this one does after a minute.
+        // A long silence proves nothing until a call has timed out. This call times out after a minute.
         begin(&calls, 60_000);
         tokio::time::advance(Duration::from_secs(59)).await;
         assert!(!calls.expire_calls(Some(DEAD_PEER_TIMEOUT), timeout));

@@ -97,9 +97,9 @@ struct ConnectState {
 #[derive(Default)]
 pub(crate) struct DnsLookups(HashMap<Arc<str>, DnsLookup>);
 
-/// A DNS lookup that may outlive the attempt that started it. A lookup cannot be cancelled and occupies a blocking
-/// thread, so the next attempt waits for it instead of starting another. Otherwise an unresponsive DNS server would use
-/// up the blocking threads, which are also needed for writing files.
+/// A DNS lookup that may outlive the connection attempt that started it. A lookup cannot be cancelled and occupies a
+/// blocking thread, so the next attempt waits for the running lookup instead of starting another. Otherwise an
+/// unresponsive DNS server would use up the blocking threads, which are also needed for writing files.
 #[derive(Default)]
 struct DnsLookup(Option<JoinHandle<(std::io::Result<Vec<SocketAddr>>, Instant)>>);
 

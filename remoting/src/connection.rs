@@ -443,7 +443,7 @@ impl Connection {
         &self.shared.params.budgets
     }
 
-    /// Only the side that opened the connection has a dead-peer timeout.
+    /// Whether this side has opened the connection. Only that side has a dead-peer timeout.
     pub(crate) fn is_client(&self) -> bool {
         self.shared.params.dead_peer_timeout.is_some()
     }
@@ -484,8 +484,8 @@ impl Connection {
 
     pub(crate) fn end_in_flight(&self, requests: usize) {
         let before = self.shared.in_flight.fetch_sub(requests, Ordering::AcqRel);
-        let were_the_last = before == requests;
-        if were_the_last && self.shared.draining.load(Ordering::Acquire) {
+        let is_none_left = before == requests;
+        if is_none_left && self.shared.draining.load(Ordering::Acquire) {
             self.wake_task();
         }
     }

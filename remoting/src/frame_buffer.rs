@@ -293,7 +293,9 @@ impl FrameBuffer {
 
     fn push_body(&mut self, body: &Bytes) {
         if body.is_empty() {
-        } else if body.len() < COPY_BELOW {
+            return;
+        }
+        if body.len() < COPY_BELOW {
             self.heads_with_room(body.len()).extend_from_slice(body);
             self.record_head_bytes(body.len());
         } else {

@@ -96,9 +96,9 @@ impl Default for Latencies {
 
 impl Latencies {
     pub(crate) fn add(&self, key: HistogramKey, time: Duration, count: u64) {
-        let request = index_of(request::ALL, key.request);
+        let request_index = index_of(request::ALL, key.request);
         let code_pair_index =
-            request * (response::ALL.len() + 1) + index_of(response::ALL, key.response);
+            request_index * (response::ALL.len() + 1) + index_of(response::ALL, key.response);
         let index =
             code_pair_index * 4 + usize::from(key.oneway) * 2 + usize::from(key.is_long_poll);
         let Some(histogram) = self.histograms.get(index) else {

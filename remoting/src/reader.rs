@@ -61,8 +61,7 @@ impl Reader {
         let size = buffer_pool::size_of_class(self.size_class);
         let buffered = self.buffer.len();
         let spare = self.buffer.capacity() - buffered;
-        // The bytes that the next frame still lacks.
-        let missing = self.next_frame_len.saturating_sub(buffered).max(1);
+        let missing_bytes = self.next_frame_len.saturating_sub(buffered).max(1);
         let is_cheap_to_copy = buffered < size / 4;
         let has_little_room = spare < size / 2;
         if self.next_frame_len > buffer_pool::size_of_class(buffer_pool::LARGEST_CLASS) {
@@ -71,7 +70,7 @@ impl Reader {
             if spare == 0 {
                 self.grow_to(self.next_frame_len.min((4 * buffered).max(1 << 20)))?;
             }
-        } else if spare < missing || (is_cheap_to_copy && has_little_room) {
+        } else if spare < missing_bytes || (is_cheap_to_copy && has_little_room) {
             let class = if self.next_frame_len > size {
                 self.size_class + 1
             } else {
@@ -79,15 +78,15 @@ impl Reader {
             };
             self.move_to(
                 buffer_pool::take(class.min(buffer_pool::LARGEST_CLASS)),
-                missing,
+                missing_bytes,
             );
         }
         Ok(&mut self.buffer)
     }
 
-    fn move_to(&mut self, mut fresh: BytesMut, missing: usize) {
+    fn move_to(&mut self, mut fresh: BytesMut, missing_bytes: usize) {
         fresh.extend_from_slice(&self.buffer);
-        fresh.reserve(missing);
+        fresh.reserve(missing_bytes);
         self.replace(fresh);
     }
 

@@ -57,9 +57,9 @@ pub trait Service: Send + Sync + 'static {
         std::future::ready(())
     }
 
-    /// Called after the answers of a read were offered to the socket, and possibly without a read. Use it for work that
-    /// the peer need not wait for, such as waking threads. It is not called if writing fails or the service panics, so
-    /// essential work must also be done in [`closed`](Self::closed), or when the session is dropped.
+    /// Called after the answers of a read were offered to the socket, and also after writes that follow no read. Use it
+    /// for work that the peer need not wait for, such as waking threads. It is not called if writing fails or the
+    /// service panics, so essential work must also be done in [`closed`](Self::closed), or when the session is dropped.
     fn answers_written(&self, _session: &mut Self::Session) {}
 
     /// Called when the connection has ended. Nothing can be sent on it any more.

@@ -32,7 +32,7 @@ pub(super) struct Roles {
     pub(super) name_servers: Vec<Slot<minimq_namesrv::Running>>,
     /// While these guards live, clients in this process, such as the web console, can reach the name servers even if
     /// the advertised addresses are unreachable from this machine.
-    name_server_ports: Vec<Arc<LocalServer>>,
+    name_server_redirects: Vec<Arc<LocalServer>>,
     uses_elections: bool,
     pub(super) brokers: Vec<Slot<Running>>,
     /// Lets the proxy reach the brokers through in-memory pipes.
@@ -64,13 +64,13 @@ impl Roles {
     }
 
     /// Redirects the clients in this process from each name server's advertised address to its listen address.
-    fn register_name_server_ports(&mut self) {
+    fn redirect_local_clients(&mut self) {
         let has_access_control = self
             .running_brokers()
             .any(|running| running.broker.access.is_some());
         for slot in &self.name_servers {
             let advertised = SocketAddr::new(self.host, slot.address().port()).to_string();
-            self.name_server_ports.push(LocalServer::register(
+            self.name_server_redirects.push(LocalServer::register(
                 slot.address(),
                 has_access_control.then_some(self.host),
                 move |address| address == advertised,
@@ -78,8 +78,8 @@ impl Roles {
         }
     }
 
-    /// The masters need not be the brokers that started first, because a master chosen with `mqadmin electMaster` stays
-    /// master after a restart.
+    /// Fills `masters` and `slaves`. The masters need not be the brokers that started first, because a master chosen
+    /// with `mqadmin electMaster` stays master after a restart.
     fn record_masters(&mut self) {
         let mut all: Vec<_> = self.running_brokers().enumerate().collect();
         all.sort_by_cached_key(|(_, running)| {
@@ -218,7 +218,7 @@ impl ClusterBuilder {
             host: self.advertised_host(),
             internal_ip: internal_ip(self.host),
             name_servers: name_servers.into_iter().map(slot).collect(),
-            name_server_ports: Vec::new(),
+            name_server_redirects: Vec::new(),
             uses_elections: self.elects_masters(),
             brokers: Vec::new(),
             local_brokers: LocalBrokers::default(),
@@ -238,7 +238,7 @@ impl ClusterBuilder {
         }
         roles.wait_for_slaves(self.brokers, self.replicas - 1).await;
         roles.record_masters();
-        roles.register_name_server_ports();
+        roles.redirect_local_clients();
         wait_for_catch_up(roles.running_brokers()).await;
         let masters = Vec::from_iter(roles.running_brokers().filter(|running| is_master(running)));
         let name_servers = roles.name_servers_at(roles.internal_ip);
@@ -287,8 +287,8 @@ impl ClusterBuilder {
         index: usize,
         roles: &mut Roles,
     ) -> Result<(), ClusterError> {
-        // The main port is 0, because the broker has no earlier port to return to.
-        let ports = (0, self.ports.metrics(Some(index)));
+        let no_previous_port = 0;
+        let ports = (no_previous_port, self.ports.metrics(Some(index)));
         let running = self.start_broker(folder, index, roles, ports).await?;
         let addresses = (running.local_addr(), running.metrics_addr());
         let host = running.advertised().rsplit_once(':');
@@ -307,7 +307,7 @@ impl ClusterBuilder {
         Ok(())
     }
 
-    /// `port` is used only if the broker's settings ask for any free port.
+    /// `port` is the broker's previous port, or 0. It is used only if the broker's settings ask for any free port.
     pub(super) async fn start_broker(
         &self,
         folder: &Path,

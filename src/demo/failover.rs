@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use minimq_client::{Client, Filter, Message, SendStatus};
+use minimq_protocol::internal::MASTER_ID;
 
 use super::seen::{body, consumer_from_beginning, start_recording};
 use super::{check, error_text};
@@ -143,11 +144,10 @@ pub(crate) async fn run() -> Result<bool, String> {
     };
     send_for(&mut sent, SEND_DURATION).await?;
     let cluster_info = client.admin().cluster_info().await.map_err(error_text)?;
-    let master_id = 0;
     let master = cluster_info
         .broker_addr_table
         .get("broker-a")
-        .and_then(|broker| broker.broker_addrs.get(&master_id));
+        .and_then(|broker| broker.broker_addrs.get(&MASTER_ID));
     let master = master.ok_or("no broker is master")?;
     let victim = brokers.iter_mut().find(|broker| broker.address == *master);
     victim.ok_or("the master is an unknown broker")?.kill();

@@ -129,7 +129,8 @@ impl<'s> PeerChecker<'s> {
         {
             return Err(PeerProblem::DifferentPeerList(greeting.peers));
         }
-        // The peer read its clock between `asked_ms` and now, so a slow answer is not mistaken for clock skew.
+        // The peer read its clock between `asked_ms` and now. Only the distance from that interval counts as skew, so
+        // that a slow answer causes no false alarm.
         match greeting.time_ms {
             Some(peer_ms) if peer_ms - Clock::system().now_ms() > MAX_CLOCK_SKEW_S * 1000 => {
                 Err(PeerProblem::ClockAhead)

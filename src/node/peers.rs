@@ -85,7 +85,7 @@ impl FromStr for ListedPeer {
     }
 }
 
-/// Joins the lists. A peer that is listed without a port gets that of `--port`, or else the default.
+/// Joins the lists. A peer without a port gets `port_option` (`--port`), or else the default.
 fn with_ports(lists: &[PeerList], port_option: Option<u16>) -> Result<Vec<Peer>, String> {
     let peer = |listed: &ListedPeer| Peer {
         host: listed.host.clone(),

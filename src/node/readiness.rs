@@ -31,7 +31,7 @@ pub(super) struct ReadinessMonitor<'s> {
     settings: &'s Settings<'s>,
     started: Instant,
     setup: Setup<'s>,
-    min_replicas_adjuster: CopiesAdjuster<'s>,
+    copies_adjuster: CopiesAdjuster<'s>,
     has_been_ready: bool,
     not_ready: Option<NotReadyState>,
     console: Option<Console>,
@@ -49,7 +49,7 @@ impl<'s> ReadinessMonitor<'s> {
             settings,
             started,
             setup: Setup::new(settings),
-            min_replicas_adjuster: CopiesAdjuster::new(settings),
+            copies_adjuster: CopiesAdjuster::new(settings),
             has_been_ready: false,
             not_ready: None,
             console: None,
@@ -82,12 +82,7 @@ impl<'s> ReadinessMonitor<'s> {
     async fn check_once(&mut self, roles: &Roles<'_>, broker: &Running) {
         let member = membership(broker);
         let mut member_problems = self.membership_problems(roles, &member);
-        member_problems.extend(
-            self.min_replicas_adjuster
-                .adjust(roles, &member)
-                .await
-                .err(),
-        );
+        member_problems.extend(self.copies_adjuster.adjust(roles, &member).await.err());
         let mut problems = member_problems.clone();
         if problems.is_ready() {
             problems.add(
@@ -131,6 +126,7 @@ impl<'s> ReadinessMonitor<'s> {
             ProblemKind::Elections,
             no_vote.map(|why| format!("this node has no vote: {why}")),
         );
+        let lacks_vote = !problems.is_ready();
         let set = &self.settings.topology.set;
         let not_in_sync = if member.has_machine_fault && !(member.has_role && member.is_in_sync) {
             Some(format!("this node is out of the in-sync set of {set}"))
@@ -143,7 +139,7 @@ impl<'s> ReadinessMonitor<'s> {
                 "{} of the {} nodes that {set} needs are in sync",
                 member.in_sync_count, member.min_in_sync
             ))
-        } else if roles.is_cut_off.get() && problems.is_ready() {
+        } else if roles.is_cut_off.get() && !lacks_vote {
             Some(format!("this node is cut off from the rest of {set}"))
         } else {
             None
@@ -204,8 +200,8 @@ impl<'s> ReadinessMonitor<'s> {
     }
 }
 
-/// Dismisses the proxy's clients while this node is cut off, or while the cluster is fenced (closed to clients, because
-/// a second site is taking over).
+/// Makes the proxy disconnect its clients while this node is cut off, or while the cluster is fenced (closed to
+/// clients, because a second site is taking over).
 async fn watch_isolation(roles: &Roles<'_>) -> Infallible {
     let mut last_in_touch = Instant::now();
     loop {

@@ -165,8 +165,8 @@ impl<'s> Roles<'s> {
         Ok(())
     }
 
-    /// Sets the broker's `minInSyncReplicas` to the required number of copies of each message, as recorded in the data
-    /// folder. Does nothing if the operator has set that key.
+    /// Sets the broker's `minInSyncReplicas` to the number of copies that the data folder records.
+    /// Does nothing if the operator has set that key.
     pub(super) fn apply_min_in_sync_replicas(&self) {
         if let Some(running) = self
             .broker

@@ -56,7 +56,7 @@ pub enum ArchiveEdit {
     Added(Vec<Segment>),
     /// These segments are no longer read, and their objects are to be deleted.
     Retired(Vec<Segment>),
-    /// The objects of the retired segments with these upload ids are deleted.
+    /// Forgets the retired segments with these upload ids, normally because their objects have been deleted.
     Deleted(Vec<u64>),
     /// `total` counts all *lost* messages, which the archive should have but does not. The broker has given up
     /// uploading the messages below the log offset `skipped_to`.

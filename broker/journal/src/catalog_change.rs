@@ -10,8 +10,8 @@ pub enum CatalogCopyEdit {
     Remove(String),
     /// Marks the copy as having all entries of this catalog version.
     Complete(Version),
-    /// The set has left the catalog, whose settings must stay in effect. Removes all entries except the broker's
-    /// configuration keys, which are only in this copy. Topics and groups live on in their own tables.
+    /// Removes all entries except the configuration keys, when the set leaves the catalog. All settings must stay in
+    /// effect: topics and groups live on in their own tables, but the configuration keys are only in this copy.
     Clear,
 }
 

@@ -86,7 +86,7 @@ pub enum Change {
         group: String,
         subscription: Box<SubscriptionData>,
     },
-    /// The delayed messages of a level are delivered up to this queue offset.
+    /// The delayed messages of a level are delivered below the queue offset `next`.
     Delivered {
         level: i32,
         next: i64,

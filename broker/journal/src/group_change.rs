@@ -36,13 +36,13 @@ impl DroppedTopic {
     }
 }
 
-/// A group that seemed new, and so was allowed to skip the oldest messages of a topic.
+/// Sets or removes the note that a group seemed new, and so was allowed to skip the oldest messages of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LateStart {
     pub topic: String,
     pub group: String,
-    /// When the group started. `None` only in a change that removes the table's entry, after the group's offsets have
-    /// been rewound.
+    /// When the group started. `None` only in a change that removes the note, because the group's offsets have been
+    /// rewound.
     pub at_ms: Option<i64>,
     /// The other broker sets that have confirmed that the group is new: it had not read the topic there by `at_ms`.
     pub confirming_sets: BTreeSet<String>,

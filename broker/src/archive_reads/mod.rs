@@ -32,7 +32,7 @@ pub(crate) const ARCHIVE_READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Blocks that spill to disk may use only 1/16 of the free space, because the commit log has priority.
 const FREE_BYTES_PER_SPILLED_BYTE: u64 = 16;
 
-/// The store owns this service, so the service has no strong reference to the store.
+/// The store owns this service, so a strong reference back to the store would be a cycle.
 #[derive(Debug)]
 pub(crate) struct ArchiveReads {
     /// `None` without `archiveLocation`.

@@ -84,7 +84,7 @@ impl ArchiveReads {
             let position_in_segments = fraction * entry.segments.len() as f64;
             let segment_index =
                 (position_in_segments as usize).min(entry.segments.len().checked_sub(1)?);
-            // A segment without records has no time.
+            // Skip segments without records, whose `last_ms` is 0.
             let segment = entry.segments[segment_index..]
                 .iter()
                 .find(|segment| segment.last_ms > 0)?;

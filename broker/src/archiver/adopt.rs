@@ -115,6 +115,7 @@ impl Archiver {
                     .await?;
             }
         }
+        // A takeover has cached every topic's manifest. Drop those of unused topics, which expiry would rewrite.
         manifests
             .0
             .retain(|topic, _| !is_takeover || self.is_in_use(topic));
@@ -175,7 +176,7 @@ impl Archiver {
                 .take(free_slots)
                 .map(|object| (object.upload_id, end)),
         );
-        // Restart the grace periods after which expired segments are deleted.
+        // Restart the grace periods of the expired segments.
         manifest.expired.clear();
         Ok(abandoned.count() as i64)
     }

@@ -27,7 +27,7 @@ const ALL_TOPICS: &str = "";
 #[derive(Default)]
 pub(super) struct Audit {
     next_due: Option<Instant>,
-    /// The damaged objects, and the topics with holes, that the last audit knew of.
+    /// The names of the damaged objects, and of the topics with holes, that the last audit knew of.
     known_faults: BTreeSet<String>,
     /// Whether [`Archiver::audit_without_archived_topics`] has succeeded. Only that function uses this field and
     /// `backoff`.

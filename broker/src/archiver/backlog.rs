@@ -1,5 +1,4 @@
-//! Measures a topic's backlog of unarchived messages. It is counted incrementally from consume queue entries, each of
-//! which is read once.
+//! Measures a topic's backlog of unarchived messages. The count is incremental: it reads each consume queue entry once.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -37,6 +37,7 @@ struct QueueBuffer {
     cursor: QueueCursor,
     offsets: Range<i64>,
     records: Vec<u8>,
+    /// The length of each record in `records`.
     lengths: Vec<usize>,
     /// The queue offset after the last intact record.
     intact_end: i64,

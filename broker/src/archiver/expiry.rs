@@ -45,8 +45,7 @@ impl Archiver {
                 // Expiry runs only while the upload loop's rounds succeed, which shows that the storage is reachable.
                 //
                 // The manifest must record a retirement before the object is deleted, because the deletion also erases
-                // the segment from the journal. So delete only segments that were retired before `expire` saves the
-                // manifests.
+                // the segment from the journal. So collect the segments to delete before `expire` saves the manifests.
                 self.collect_deletion_batches(&mut deletions);
                 // Cache the manifests of deleted topics too, so that `expire` records the deletion in them.
                 self.load_stray_manifests().await;
@@ -83,8 +82,8 @@ impl Archiver {
         if !cached.is_current(self.log.tables()) {
             self.save_manifest(topic, cached).await?;
         }
-        // The manifest is final if the topic had neither a recorded retention nor listed segments before the save
-        // above, and now has no entry in the archive's table.
+        // Drop the manifest from the cache once it is final: the topic was out of use even before the save above, and
+        // now has no entry.
         if !was_in_use && self.archived.with_entry(topic, |_| ()).is_none() {
             manifests.0.remove(topic);
         }

@@ -157,6 +157,7 @@ impl Archiver {
         }
     }
 
+    /// The offsets that the local log still has of each queue in `queues`.
     pub(super) fn local_ranges(&self, topic: &str, queues: &QueueRanges) -> QueueRanges {
         queues
             .keys()
@@ -189,8 +190,8 @@ impl Archiver {
         }
         self.edit(topic, |_| unlist_edits(missing).into()).await?;
         // First upload again what the commit log still has of the missing segments.
-        let faulty_segments = &[];
-        self.refill(topic, faulty_segments).await?;
+        let no_faulty_segments = &[];
+        self.refill(topic, no_faulty_segments).await?;
         let entry = self.entry(topic);
         let tally = self
             .find_gaps(
@@ -199,8 +200,8 @@ impl Archiver {
                 starts,
             )
             .await?;
-        // Messages in holes are new losses. But `tally.skipped` may include *unlocated* losses, of which only the count
-        // is recorded. `entry.lost` already has those, so only the excess is new.
+        // All messages in holes are new losses. `tally.skipped` may include the unlocated losses, which `entry.lost`
+        // already counts, so only the excess over those is new.
         let total = entry.lost + tally.in_holes + (tally.skipped - entry.unlocated_losses()).max(0);
         let edits = loss_edits(&tally.ranges, entry.skipped_to.max(tally.log_end), total);
         self.edit(topic, move |current| {

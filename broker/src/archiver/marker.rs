@@ -62,9 +62,9 @@ impl Archiver {
         is_restored || marker_id.is_some() && marker_id != owner.map(|owner| owner.id)
     }
 
-    /// Whether this store comes from a backup and so may only read the archive, but the missing uploads do not hold up
-    /// the deletion of old log files. That state is normal when an operator opens a backup to rescue messages or to
-    /// practise a restore.
+    /// Whether this store is restored from a backup, so that it may only read the archive, and no old log file is
+    /// waiting for an upload. That state is normal when an operator opens a backup to rescue messages or to practise a
+    /// restore.
     pub(crate) fn only_reads_without_harm(&self) -> bool {
         let owner = self.archived.owner();
         let state = self.state.lock();
@@ -97,7 +97,7 @@ impl Archiver {
         self.log.refuse_while_fenced()?;
         let marker = self.read_marker().await?;
         // Check the flag file of a restore before the journal, because the file is removed once the journal records the
-        // restore. In the other order, that could happen between the two checks, and both would miss the restore.
+        // restore. In the other order, the removal could fall between the two checks, and both would miss the restore.
         let has_restored_file = !self.config.get().is_slave() && self.restored_file().exists();
         let owner = self.archived.owner();
         let why = match (owner, marker) {

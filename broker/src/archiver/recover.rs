@@ -84,8 +84,8 @@ impl Archiver {
                 self.save_manifest(topic, cached).await?;
                 // Messages that expired before their upload leave gaps between segments. Upload those that the commit
                 // log still has.
-                let faulty_segments = &[];
-                self.refill(topic, faulty_segments).await?;
+                let no_faulty_segments = &[];
+                self.refill(topic, no_faulty_segments).await?;
                 tracing::warn!(
                     topic,
                     recovery.messages,
@@ -173,7 +173,7 @@ impl Archiver {
         self.clock.now_ms().saturating_sub(stored_ms).max(0) / HOUR_MS + 1 + MARGIN_HOURS
     }
 
-    /// Does nothing if the topic does not exist, or already keeps its messages that long.
+    /// Does nothing if the topic does not exist, or already keeps its messages for at least `hours`.
     pub(super) async fn raise_retention(
         self: &Arc<Self>,
         topic: &str,

@@ -35,9 +35,8 @@ pub(super) struct Repair {
     queues: QueueRanges,
     /// The offsets in `found` that had been recorded as lost.
     regained: Vec<QueueRange>,
-    /// The number of messages in `found` that may have been counted as lost without their offsets (`unlocated_losses`).
-    /// Their segment begins where the archiver has given up uploading (below `skipped_to`), but regains no offset that
-    /// is recorded as lost.
+    /// The number of messages in `found` that may be among the unlocated losses. Their segment begins below
+    /// `skipped_to`, where all losses lie, but regains no offset that is recorded as lost.
     maybe_regained: i64,
 }
 

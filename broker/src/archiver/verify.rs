@@ -186,6 +186,7 @@ impl Archiver {
     }
 }
 
+/// Parses a continuation token: `TOPIC/LOG_OFFSET`.
 fn parse_position(text: &str) -> Result<(&str, i64), Refusal> {
     let position = text
         .split_once('/')

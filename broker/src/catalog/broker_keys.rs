@@ -23,10 +23,10 @@ impl Catalog {
         &self,
         key: &str,
         value: Option<&str>,
-        sender: &dyn Requester,
+        requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
         let key = cluster_key(key).map_err(Refusal::error)?;
-        self.change_authorized(sender, |catalog, edits| {
+        self.change_authorized(requester, |catalog, edits| {
             let previous: BrokerKeyEntry = catalog.get(key)?.unwrap_or_default();
             let entry = value.map(|value| BrokerKeyEntry {
                 // The timestamp identifies the change, so it must increase even if the clock does not.

@@ -5,8 +5,7 @@
 //! becomes `Current`. The broker serves earlier, in the phase `Stale`, if the wait limit passes (`enforce_wait_limit`),
 //! or if it is a new master whose copy is up to date (`serve_early_if_up_to_date`).
 //!
-//! This starts over in each *term*. A term begins at startup, on a change of role, and when the broker learns of a
-//! catalog.
+//! These phases start over in each term (see `mod.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -257,8 +256,8 @@ impl Catalog {
         Ok(name_servers.read(&self.next_read(sync, 0)).await?)
     }
 
-    /// The next request to the leader. If `known` is set, it asks for the changes since that version, and may be held
-    /// for `wait_ms`. Otherwise it asks for the whole catalog.
+    /// The next request to the leader. If possible, it asks only for the changes since the last read, and the leader
+    /// may hold it for `wait_ms`. Otherwise it asks for the whole catalog.
     fn next_read(&self, sync: &SyncState, wait_ms: i64) -> Read {
         let known = self.content().version.clone();
         let mut read = Read::default();

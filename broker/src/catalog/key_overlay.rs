@@ -43,7 +43,7 @@ pub(crate) struct KeyOverlay {
     settings_changed: Arc<Notify>,
     /// Held while keys change, which may wait for the disk.
     overrides: Mutex<Overrides, { rank::FILE }>,
-    /// The entries that the configuration reflects.
+    /// The local copy's keys at the last `refresh`, including the overridden ones.
     applied: Mutex<ClusterKeys>,
 }
 

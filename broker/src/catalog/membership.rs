@@ -155,9 +155,8 @@ impl Catalog {
         let is_ahead = |version: &Version| {
             version.id == leader_version.id && version.revision > leader_version.revision
         };
-        // The catalog keeps a limited number of tombstones, and `DroppedMarks` holds the revision of the newest one
-        // that was dropped. A set whose copy is older can no longer learn of that deletion.
-        // There is only one `DroppedMarks` entry, and its name is empty.
+        // The catalog keeps a limited number of tombstones. Its one, nameless `DroppedMarks` entry holds the revision
+        // of the newest dropped tombstone. A set whose copy is older can no longer learn of that deletion.
         let dropped_tombstones = content.get::<DroppedMarks>("").ok().flatten();
         if leader_version.revision == 0 {
             MembershipVerdict::lost("lost the cluster's catalog")

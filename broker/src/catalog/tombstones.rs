@@ -1,5 +1,5 @@
 //! Cluster-wide deletion of topics. Each set applies a tombstone once. The mere absence of a topic's catalog entry
-//! never deletes the topic. The catalog's types call a tombstone a `Mark`.
+//! never deletes the topic.
 //!
 //! A broker may learn of a deletion late. If the topic has messages that are newer than the tombstone, the broker keeps
 //! the topic and *closes* it instead: it removes the read and write permissions.
@@ -105,6 +105,7 @@ impl Catalog {
         } else if self.store.queues().of_topic(topic).is_empty()
             && self.log.tables().offsets.groups_of(topic).is_empty()
         {
+            // Nothing of the topic is left here.
             return Ok(());
         }
         let version = batch.next_topics_version();

@@ -116,12 +116,12 @@ impl Catalog {
         let mut routed = BTreeSet::new();
         for topic in topics {
             let name = &topic.topic_name;
-            let sets_retention = topic
+            let alters_retention = topic
                 .extras
                 .attributes
                 .as_ref()
                 .is_some_and(changes_retention);
-            if !sets_retention
+            if !alters_retention
                 || self.local_copy().contains(Kind::Topic, name)
                 || rights.allows([AccessLevel::Delete.on_topic(name)])
             {
@@ -207,8 +207,8 @@ impl Catalog {
     ) -> Result<Option<String>, Refusal> {
         let (name, placement) = (&requested.topic_name, Placement::of(requested));
         copy_topic_flags(entry, requested);
-        // `deleted_at` lists the sets that have deleted the topic, and `mqadmin`'s diagnosis reports them as an
-        // incomplete deletion. An update shows that the topic is still wanted, so clear the list.
+        // `deleted_at` lists the sets that have deleted the topic, which `mqadmin` reports as an incomplete deletion.
+        // An update shows that the topic is still wanted, so clear the list.
         entry.deleted_at.clear();
         if sets.is_none() {
             self.refuse_copied_zero_write_queues(entry, requested, content)?;
@@ -255,14 +255,14 @@ impl Catalog {
         requested: &FullTopic,
         content: &Content,
     ) -> Result<(), Refusal> {
-        let is_draining = |set: &String| {
+        let is_inactive = |set: &String| {
             matches!(
                 content.get::<SetEntry>(set),
                 Ok(Some(set)) if set.state != SetState::Active
             )
         };
         let may_be_copied_from = |(set, placement): (&String, &Placement)| {
-            let is_leaving = is_draining(set) || entry.resize.is_some() && placement.write == 0;
+            let is_leaving = is_inactive(set) || entry.resize.is_some() && placement.write == 0;
             is_leaving && placement.read == requested.read_queue_nums
         };
         let local = entry.sets.get(&self.identity.name);
@@ -399,8 +399,8 @@ fn extras_of(entry: &TopicEntry) -> TopicExtras {
     extras
 }
 
-/// Cancels any unfinished resize, or fails if the resize has paused sends to the topic. Any other resize is only
-/// waiting to lower the read queue counts, and can be dropped.
+/// Cancels an unfinished resize. Fails if the resize has paused sends to the topic. Otherwise it only waits to lower
+/// the read queue counts, and can be dropped.
 fn cancel_resize(entry: &mut TopicEntry, name: &str) -> Result<(), Refusal> {
     if entry.is_paused() {
         return Err(Refusal::error(format!(

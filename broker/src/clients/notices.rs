@@ -19,6 +19,7 @@ impl Notices {
         self.groups.lock().insert(group.to_owned());
         self.wake.notify_one();
     }
+
     /// Waits until a group is added. Returns at once if one was added since the last call.
     pub(crate) async fn wait_for_added(&self) {
         self.wake.notified().await;

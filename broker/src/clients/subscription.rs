@@ -90,7 +90,7 @@ pub(crate) fn check_expression_type(
     }
 }
 
-/// `class_filter` is set if the consumer filters at a filter server.
+/// Compiles the filter that a request carries. `class_filter` is set if the consumer filters at a filter server.
 pub(crate) fn compile_request_filter(
     text: &str,
     expression_type: Option<&str>,

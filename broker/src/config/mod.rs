@@ -171,7 +171,7 @@ pub(crate) enum WhenAlone {
 }
 
 impl WhenAlone {
-    /// Returns `Succeeds` if `SYNC_MASTER` is only the default role of an elected master.
+    /// Returns `Succeeds` in an elected set, unless the operator has set `brokerRole`.
     pub(crate) fn of(config: &Config<BrokerConfig>) -> Self {
         if config.get().store.enable_controller_mode && !config.is_given("brokerRole") {
             Self::Succeeds
@@ -255,7 +255,7 @@ impl BrokerConfig {
         config.delete_consume_queue_files_interval_ms =
             non_negative(keys.delete_consume_queue_files_interval);
         config.delete_when = keys.delete_when.list();
-        // Each percentage falls back to its key's default.
+        // A percentage that does not fit a `u8` falls back to its key's default.
         config.disk_max_used_space_ratio =
             u8::try_from(keys.disk_max_used_space_ratio).unwrap_or(75);
         config.disk_space_warning_level_ratio =

@@ -9,7 +9,7 @@ minimq_common::config_enum! {
     pub enum BrokerRole {
         /// Answers without waiting for slaves.
         AsyncMaster = "ASYNC_MASTER",
-        /// Answers when a slave has the message.
+        /// Answers when the in-sync slaves have the message.
         SyncMaster = "SYNC_MASTER",
         /// Replicates a master, and accepts no sends.
         Slave = "SLAVE",

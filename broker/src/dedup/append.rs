@@ -162,7 +162,7 @@ impl Dedup {
         candidates
     }
 
-    /// Needed because a duplicate is acknowledged without an append, which would otherwise make this check.
+    /// The store makes this check in every append, but a duplicate is acknowledged without an append.
     /// `check_journal` passes even on a full disk, which is right because a duplicate needs no space.
     pub(super) fn check_is_master(&self) -> Result<(), Refusal> {
         self.log.check_changes_allowed()?;

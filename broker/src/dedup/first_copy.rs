@@ -1,5 +1,5 @@
-//! Decides whether a record that the deduplication window has found by its hash is the *first copy* of a send: the same
-//! message, stored by an earlier send. A record counts only if consumers have got it or will get it.
+//! Decides whether a record that a window has found by its hash is the first copy of a send. A record counts only if
+//! consumers have got it or will get it.
 
 use minimq_protocol::message::MessageView;
 use minimq_protocol::message_id::OffsetId;

@@ -1,4 +1,4 @@
-//! Two messages are the same for deduplication if they have the same topic and the same `DEDUP_ID`, which the
+//! Decides whether two messages are the same. They are if they have the same topic and the same `DEDUP_ID`, which the
 //! application sets. Without a `DEDUP_ID`, they need the same content and the same `UNIQ_KEY`, which the client library
 //! generates. An incoming message and its stored record have the same `Identity`.
 

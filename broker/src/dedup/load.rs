@@ -1,5 +1,5 @@
 //! Loads new deduplication windows from the consume queues, newest message first and a chunk at a time.
-//! After a read error, `record_gap` marks the window as incomplete, and it may miss duplicates.
+//! After a read error, `record_gap` marks the window as incomplete: such a window may miss duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -32,7 +32,6 @@ struct Cursor {
     read_from: i64,
     /// Entries that have been read but not returned yet, the newest last.
     locations: Vec<RecordLocation>,
-    /// Set by `NewestFirst::close`.
     is_closed: bool,
 }
 
@@ -85,8 +84,8 @@ impl NewestFirst {
             .rev()
             .map(|(location, _)| (location.log_offset, location.len))
             .collect();
-        let unchecked = intact_records(store, &locations)?.into_iter().rev();
-        let records = unchecked
+        let found_records = intact_records(store, &locations)?.into_iter().rev();
+        let records = found_records
             .zip(chunk)
             .filter_map(|(found, (location, index))| {
                 let record = store.reader().checked_record(
@@ -94,8 +93,8 @@ impl NewestFirst {
                     location.queue_offset,
                     found,
                 );
-                // Skip a damaged record instead of waiting for its repair, because sends are blocked until the window is
-                // loaded.
+                // Skip a damaged record instead of waiting for its repair, because sends are blocked until the window
+                // is loaded.
                 Some((record.ok()??, index))
             });
         Ok(records.collect())

@@ -1,4 +1,4 @@
-//! A window is a ring buffer of entries in log order, plus a chained hash table.
+//! One topic's window: a ring buffer of entries in log order, plus a chained hash table that finds them by hash.
 //!
 //! Entries have sequence numbers. A bucket holds the number of its newest entry, and each entry holds the number of the
 //! previous entry in its bucket. A chain ends at a number that has left the ring, so evicting an entry does not touch

@@ -164,8 +164,8 @@ impl Protocol {
         Ok(())
     }
 
-    /// Acknowledges the log up to `end`. A nonzero `wants_to_delete` asks the master to copy forward the records below
-    /// that offset that are still needed, so that this slave can delete its expired files.
+    /// Acknowledges the log up to `end`. A nonzero `wants_to_delete` asks the master to rewrite the records that pin
+    /// the files below that offset, so that this slave can delete these expired files.
     async fn acknowledge(
         &self,
         stream: &mut LogStream,
@@ -552,7 +552,7 @@ impl<'b> CopySession<'b> {
                     appended => return appended,
                 },
             };
-            // Append the intact records before the fault first, so that the damage begins the buffer.
+            // Append the intact records before the fault first, so that the buffer starts at the damage.
             match internal::intact_len(&self.unappended, at.get(), log.file_size()) {
                 0 => self.damaged_range = Some(self.damaged_range_at(at.get(), fault).await?),
                 intact_len => {
@@ -649,7 +649,7 @@ impl<'b> CopySession<'b> {
         Ok(())
     }
 
-    /// Also logs the progress, until the slave has caught up.
+    /// Updates `has_caught_up`, and logs the progress until the slave has caught up.
     fn check_if_caught_up(&mut self, end: i64) {
         let (logged_end, logged_at) = self.last_progress;
         let missing = self.master_end - end;

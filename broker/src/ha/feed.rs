@@ -396,7 +396,7 @@ impl Replication {
         }
     }
 
-    /// Empty `bytes` make a heartbeat. Returns the confirmed offset that was sent along.
+    /// Empty `bytes` make a heartbeat. Returns the confirmed offset that was sent, or `i64::MAX` for no limit.
     async fn send_chunk(
         &self,
         writer: &mut WriteHalf<'_>,

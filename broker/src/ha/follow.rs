@@ -8,11 +8,11 @@
 //! Truncating takes a restart of the broker. If the master's log begins after the end of this one, the broker restarts
 //! with an empty log.
 
-use minimq_protocol::internal::MASTER_ID;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use minimq_protocol::internal::MASTER_ID;
 use minimq_store::commit_log::scanner::{LogScanner, Step};
 use minimq_store::internal::schedule_log_truncation;
 use minimq_store::{PhysicalOffset, Store};
@@ -87,8 +87,8 @@ impl Replication {
         if policy.forbids_truncation_at(truncate_at) {
             return Err(LogMismatch::LacksConfirmed(truncate_at).into());
         }
-        // The master may also lack the changes of ACL users that were made after this offset. If there are any, the
-        // mark has the local users quarantined before the master's users replace them.
+        // The master may also lack changes of ACL users that were made after this offset. In that case the local users
+        // must be quarantined before the master's users replace them.
         if let Some(users) = &self.users {
             users.mark_unconfirmed_from(at);
         }
@@ -152,7 +152,8 @@ impl Replication {
             replication: self,
             compare_len: range::INITIAL_COMPARE_LEN,
             last_lookup: None,
-            error_since_and_logged: (Instant::now(), false),
+            error_since: Instant::now(),
+            is_error_logged: false,
             started: Instant::now(),
             has_connected: false,
             truncation_policy: TruncationPolicy::default(),
@@ -213,9 +214,11 @@ struct Follower<'b> {
     /// How many bytes at the end of the local log are compared with the master's log before copying resumes.
     compare_len: i64,
     last_lookup: Option<Instant>,
-    /// When the current error began, and whether it was logged.
-    error_since_and_logged: (Instant, bool),
+    /// When the current error began.
+    error_since: Instant,
+    is_error_logged: bool,
     started: Instant,
+    /// Whether the current attempt has reached the master.
     has_connected: bool,
     truncation_policy: TruncationPolicy,
 }
@@ -234,8 +237,8 @@ impl Follower<'_> {
                     CopyError::OtherMaster
                 }
             };
-            // Mark the master as unreachable only if this attempt never reached it. The mark stops the slave from
-            // reporting its lag, so a lagging slave could otherwise report itself as ready whenever it reconnects.
+            // A slave reports no lag while its master counts as unreachable. So a mere disconnection must not count,
+            // or a lagging slave could report itself as ready whenever it reconnects.
             if !std::mem::take(&mut self.has_connected) {
                 self.replication.master.progress.record_master_unreachable();
             }
@@ -280,8 +283,7 @@ impl Follower<'_> {
                 self.last_lookup = Some(Instant::now());
                 self.replication.registration.changed();
             }
-            let (error_since, _) = self.error_since_and_logged;
-            let is_recent_error = error_since.elapsed() < ELECTION_GRACE;
+            let is_recent_error = self.error_since.elapsed() < ELECTION_GRACE;
             let pause = if self.may_be_failing_over() && is_recent_error {
                 FAILOVER_BACKOFF
             } else {
@@ -313,13 +315,15 @@ impl Follower<'_> {
             self.replication
                 .master
                 .set_replication_error(Some(problem.clone()));
-            self.error_since_and_logged = (Instant::now(), false);
+            self.error_since = Instant::now();
+            self.is_error_logged = false;
         }
-        let (since, logged) = self.error_since_and_logged;
-        if logged || self.may_be_failing_over() && since.elapsed() < ELECTION_GRACE {
+        if self.is_error_logged
+            || self.may_be_failing_over() && self.error_since.elapsed() < ELECTION_GRACE
+        {
             return;
         }
-        self.error_since_and_logged = (since, true);
+        self.is_error_logged = true;
         if needs_operator {
             tracing::error!("{problem}");
         } else {
@@ -382,9 +386,8 @@ impl Follower<'_> {
         };
         self.replication.master.progress.record_connect(master_end);
         self.has_connected = true;
-        // Notify the master if it lacks confirmed records, which makes it restart. With elections, only an electable
-        // slave notifies it. Any other slave cannot take over, so the same master would be elected and restarted again
-        // and again.
+        // If the master lacks confirmed records, notify it, so that it restarts. With elections, only an electable
+        // slave does so. Any other slave cannot take over, so the same master would be elected and restarted forever.
         let may_notify =
             !self.replication.role.uses_elections() || self.replication.role.files.is_electable();
         if let Some(at) = lost_from

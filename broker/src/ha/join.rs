@@ -190,17 +190,17 @@ impl Replication {
         if join.needs_snapshot {
             self.log.request_snapshot();
         }
-        // The end of the slave's log and the offset at which copying starts differ only for a RocketMQ slave.
-        let slave_end = start_offset;
+        // `add` uses the end of the slave's log only for a RocketMQ slave.
+        let unused_slave_end = start_offset;
         self.slaves
-            .add(peer, Some(join.member), slave_end, start_offset)
+            .add(peer, Some(join.member), unused_slave_end, start_offset)
             .map_err(|error| JoinError::Refused(error.to_string()))?;
         Ok((start_offset, account))
     }
 
     /// Refuses a slave that has followed a newer master. With elections, that is any slave with a higher epoch. With
-    /// configured roles, the epoch also rises at each restart of the master, so `is_outdated_by` looks for the large
-    /// jump of the epoch number that only the promotion of a slave causes.
+    /// configured roles, the epoch also rises at each restart of the master, so `is_outdated_by` looks for a newer
+    /// generation, which only a promotion begins.
     fn refuse_if_outdated(
         &self,
         join: &Join,
@@ -231,7 +231,7 @@ impl Replication {
 
     /// Decides whether this master may copy the end of its log back from the joining slave (`MasterRestores`). Normally
     /// any slave will do. With `minInSyncReplicas` above 1, the master accepts only the slaves that were last in sync,
-    /// if it knows them. It can afford to wait, since it could not accept messages alone anyway.
+    /// if it knows them. Waiting for them costs nothing, since it could not accept messages alone anyway.
     fn restore_or_refuse(&self, join: &Join, epoch_state: &EpochsContent) -> JoinError {
         let is_joining_slave = |member: &Member| member.store_id == join.member.store_id;
         let restores_from_any_slave =

@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     fn a_slave_gives_up_its_log_only_for_a_master_of_its_own_set() {
-        // An epoch's random `mark` tells it from another set's epoch with the same number.
+        // An epoch's random `mark` distinguishes it from another set's epoch with the same number.
         let (same_set, other_set) = (7, 8);
         let epoch = |mark| Epoch {
             number: 1,

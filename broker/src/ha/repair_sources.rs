@@ -286,7 +286,7 @@ impl<'a> RepairSources<'a> {
         let local_end = log.max_offset();
         let is_tail = part.end >= local_end.get();
         let head_at = |at| at..at + HEAD_LEN;
-        // Logs that have the same record after the part have not diverged before it.
+        // If both logs have the same record after the part, they have not diverged before that record.
         if !is_tail {
             let record_after =
                 |distance| may_block(|| next_intact_record(log, part.end + distance)).ok();

@@ -4,8 +4,8 @@
 //! With `ASYNC_FLUSH`, a `SYNC_MASTER` acknowledges messages once its slaves have them, so a power cut can remove
 //! acknowledged messages from its own log. If the master just went on, the slaves would truncate their logs to match.
 //! So at first the master neither accepts messages nor replicates. Each slave that connects makes an *offer*, which
-//! describes the slave's log, and the master copies from the best one. The two swap their parts for this copy, so the
-//! slave sends a master's frames, such as `MasterLog` for its offer.
+//! describes the slave's log, and the master copies from the best one. During this copy the slave sends the frames
+//! that a master normally sends, and its offer is a `MasterLog`.
 //!
 //! With `minInSyncReplicas` above 1, the master waits until a slave of its last in-sync set connects. Otherwise it
 //! continues alone after a timeout.

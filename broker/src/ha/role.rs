@@ -30,6 +30,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::internal::epoch::generation;
 use minimq_store::Beginning;
 
@@ -114,7 +115,7 @@ pub(super) enum Action {
     /// Wait briefly until the slaves have the end of the log, then pass [`Event::Drained`].
     Drain,
     Save(AssignedRole),
-    /// Become a slave without a master. This broker's former slaves are released from their leases.
+    /// Become a slave that knows no master yet. This broker's former slaves are released from their leases.
     Demote,
     /// Replicate from `master`, and register with `id` as this broker's `brokerId`.
     Follow {
@@ -144,8 +145,8 @@ pub(super) struct RoleMachine {
     id: i64,
     uses_elections: bool,
     phase: Phase,
-    /// The epoch of the election that gave this broker its role or, with configured roles, the time of the promotion. 0
-    /// if there is none.
+    /// With elections, the epoch in which this broker got its role. With configured roles, the time of the promotion.
+    /// 0 if there is none.
     term: i64,
     /// The newest epoch that this broker has seen, including before its last restart.
     newest_epoch: i64,
@@ -388,7 +389,7 @@ impl RoleMachine {
     /// because the election may have been decided before the loss and committed after it.
     fn is_elected_on_stale_heartbeat(&self, committed: &CommittedSetState) -> bool {
         // A sole member need not decline epoch 1, because nothing was acknowledged before that epoch. Nor need it
-        // decline an epoch of a new generation (range of epochs), which begins when an operator accepts a loss.
+        // decline an epoch of a new generation, which begins when an operator accepts a loss.
         let known_epoch = self.committed.epoch;
         let is_forced = known_epoch > 0 && generation(committed.epoch) > generation(known_epoch);
         let may_predate_loss = !self.has_declined_for_loss && committed.epoch > 1 && !is_forced;
@@ -469,7 +470,11 @@ impl RoleMachine {
         // Routes list the master as broker 0, so a slave configured as 0 registers with the master's configured id.
         Action::Follow {
             master,
-            id: if self.id == 0 { master_id } else { self.id },
+            id: if self.id == MASTER_ID {
+                master_id
+            } else {
+                self.id
+            },
         }
     }
 

@@ -255,10 +255,9 @@ impl Replication {
         }
     }
 
-    /// The future must not be cancelled.
+    /// Passes `event` to the state machine, and executes the resulting actions. The future must not be cancelled.
     pub(crate) async fn change_role(self: &Arc<Self>, event: Event) -> Result<(), Refusal> {
         let _one_at_a_time = self.role.transition_lock.lock().await;
-        // `Committed` brings the name servers' decision on this set.
         if let Event::Committed(committed) = &event {
             // If another broker is master, demote this one before the epoch is saved: a replaced master has to forward
             // requests even if its disk hangs or is full.
@@ -294,7 +293,6 @@ impl Replication {
                 .step(event, boot_time())
                 .map_err(Refusal::error)?;
             for action in actions {
-                // After a drain, the state machine must be told that the drain is done.
                 next = (action == Action::Drain).then_some(Event::Drained);
                 if let Err(refusal) = self.execute_action(action).await {
                     tracing::error!(
@@ -375,7 +373,7 @@ impl Replication {
         }));
     }
 
-    /// The broker begins to copy once it knows the new master's addresses.
+    /// Makes this broker a slave, which begins to copy once it knows the new master's addresses.
     async fn demote(self: &Arc<Self>) {
         self.role.is_known.send_replace(false);
         if !self.config.get().is_slave() {
@@ -406,7 +404,7 @@ impl Replication {
         self.role.is_known.send_replace(true);
     }
 
-    /// If the old master confirms that it has stopped, this broker need not wait for its lease to expire.
+    /// If the old master confirms that it has stopped, the lease that this broker granted it ends early.
     async fn notify_predecessor(&self, epoch: i64) {
         tracing::info!(
             "this broker was elected master of {} in epoch {epoch}",
@@ -425,7 +423,7 @@ impl Replication {
         }
     }
 
-    /// `is_clean` says that this broker has the old master's whole log.
+    /// Makes this broker master. `is_clean` says that it has the old master's whole log.
     async fn lead(self: &Arc<Self>, is_clean: bool) -> Result<(), Refusal> {
         let replication = self.clone();
         let log_end = self.log.end();
@@ -539,9 +537,8 @@ impl Replication {
         if may_have_lost_its_end(&self.store) && !is_empty && self.log.end() == recovered_end {
             self.positions.record_fork();
         }
-        // Consumer offsets may lie beyond the ends of their queues if they come from a file that is newer than the log.
-        // They may also do so if an earlier release restarted a queue at 0, after all its messages were deleted with
-        // old log files.
+        // A consumer offset can lie beyond the end of its queue in two cases. It came from a file that is newer than
+        // the log, or an earlier release restarted the queue at 0 after retention had deleted all its messages.
         if has_offsets_from_file || self.store.log().min_offset().get() > 0 {
             self.lower_offsets_beyond_ends();
         }

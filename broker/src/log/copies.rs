@@ -55,7 +55,7 @@ impl Log {
             DiskAllowance::AsForSends => Author::Producer,
             DiskAllowance::AboveLimit | DiskAllowance::Reserve => Author::Timer,
         };
-        // This flag is store-wide, but cannot affect other copies, because appending a copy requires `writer`.
+        // This flag is store-wide. No other thread can append a copy meanwhile, because that requires `writer`.
         internal::set_timer_may_use_reserve(&self.store, allowance == DiskAllowance::Reserve);
         let outcomes = append(&self.store, author, copies);
         for (copy, outcome) in copies.iter().zip(&outcomes) {

@@ -1,5 +1,4 @@
-//! Imports the *foreign* JSON files in `config/` into the tables at startup. A file is foreign if it is not this
-//! broker's own export, as determined by the checksum file (see `exports`).
+//! At startup, imports the JSON files in `config/` that are *foreign*: not this broker's own exports (see `exports`).
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -153,7 +152,8 @@ fn reason_to_refuse_edits(log: &StoreLog, config: &BrokerConfig) -> Option<&'sta
     }
 }
 
-/// `None` if the file is valid or unreadable. Its backup is not tried, because the backup is older than the journal.
+/// `None` if the file is valid or unreadable. An invalid file is not replaced by its backup, which is older than the
+/// journal.
 fn validation_error(name: &str, path: &Path) -> Option<String> {
     let bytes = std::fs::read(path).ok()?;
     let json = user_text::decode(&bytes);

@@ -60,7 +60,7 @@ pub(crate) struct Log {
     /// Why the last tick of `maintenance` failed.
     tick_error: Mutex<Option<String>>,
     snapshot_requested: AtomicBool,
-    /// The log from this offset on must be kept, because it is not uploaded to the archive yet.
+    /// The log from this offset on must be kept, because it is not archived yet. `i64::MAX` keeps nothing.
     archive_from: AtomicI64,
     slave_deletion_request: Mutex<Option<old_files::DeletionRequest>>,
 }
@@ -73,8 +73,7 @@ impl Log {
         slaves: Arc<Slaves>,
         journal: Journal<StoreLog>,
     ) -> Self {
-        // If the archive is in use, keep the whole log until the archiver reports its position. `i64::MAX` keeps
-        // nothing.
+        // If the archive is in use, keep the whole log until the archiver reports its position.
         let archive_from = if journal.tables().archived.is_unused() {
             i64::MAX
         } else {

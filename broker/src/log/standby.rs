@@ -14,7 +14,7 @@ const MAX_LAG: Duration = Duration::from_secs(30);
 
 /// Times are ms since 1970.
 #[derive(Clone, Copy)]
-enum Known {
+enum Status {
     /// The standby has not reported since this broker became master, at this time.
     SilentSince(i64),
     /// The standby has all messages that were acknowledged by this time.
@@ -23,21 +23,21 @@ enum Known {
 
 pub(crate) struct StandbyWatch {
     clock: Clock,
-    known: Mutex<Known>,
+    status: Mutex<Status>,
 }
 
 impl StandbyWatch {
     pub(super) fn new(clock: Clock) -> Self {
-        let known = Mutex::new(Known::SilentSince(clock.now_ms()));
-        Self { clock, known }
+        let status = Mutex::new(Status::SilentSince(clock.now_ms()));
+        Self { clock, status }
     }
 
     pub(crate) fn on_become_master(&self) {
-        *self.known.lock() = Known::SilentSince(self.clock.now_ms());
+        *self.status.lock() = Status::SilentSince(self.clock.now_ms());
     }
 
     pub(crate) fn record_copy(&self, time_ms: i64) {
-        *self.known.lock() = Known::CopiedUntil(time_ms);
+        *self.status.lock() = Status::CopiedUntil(time_ms);
     }
 }
 
@@ -53,19 +53,19 @@ impl Log {
         if self.config.get().is_slave() || self.catch_up.is_fenced() || !self.has_standby() {
             return None;
         }
-        let (Known::SilentSince(time_ms) | Known::CopiedUntil(time_ms)) =
-            *self.standby.known.lock();
+        let (Status::SilentSince(time_ms) | Status::CopiedUntil(time_ms)) =
+            *self.standby.status.lock();
         let lag_ms = self.clock.now_ms().saturating_sub(time_ms).max(0);
         Some(Duration::from_millis(lag_ms as u64))
     }
 
     pub(crate) fn standby_problem(&self) -> Option<String> {
         let seconds = self.standby_lag().filter(|lag| *lag > MAX_LAG)?.as_secs();
-        Some(match *self.standby.known.lock() {
-            Known::SilentSince(_) => format!(
+        Some(match *self.standby.status.lock() {
+            Status::SilentSince(_) => format!(
                 "the standby has not reported in the {seconds} s since this broker became master"
             ),
-            Known::CopiedUntil(_) => format!("the standby is {seconds} s behind"),
+            Status::CopiedUntil(_) => format!("the standby is {seconds} s behind"),
         })
     }
 }

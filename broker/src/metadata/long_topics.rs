@@ -14,8 +14,8 @@ use crate::state::{ArchiveEdit, Change, topic_retention_hours};
 use super::Metadata;
 
 impl Metadata {
-    /// For a request that sets or removes a topic's `reserve.time`: validates it, and returns the update of the archive
-    /// table, if one is needed.
+    /// Validates a topic whose `reserve.time` a request has set or removed. Returns the update of the archive table, if
+    /// one is needed.
     pub(crate) fn plan_archive_table_change(
         &self,
         topic: &FullTopic,

@@ -75,7 +75,7 @@ impl Registration {
     /// Why this broker is registered with none of `servers`. `None` if any has accepted it, or the list is empty.
     pub(crate) fn problem(&self, servers: &[String]) -> Option<String> {
         let last_errors = self.last_errors.lock();
-        // `None` for a server that has accepted the registration, which makes the whole result `None`.
+        // `None` for a server that has accepted the registration. `collect` then returns `None` too.
         let reason_of = |server: &String| match last_errors.get(server) {
             Some(error) => Some(format!("{server}: {}", error.as_ref()?)),
             None => Some(format!("{server}: it has not answered yet")),

@@ -24,8 +24,8 @@ use super::{Opened, Opener};
 
 impl Opener<'_> {
     /// Fetches any intact records that another member has after the end of the local log, within the same log file.
-    /// This is needed because recovery cannot always tell whether a crash has lost acknowledged records there. The
-    /// fetch does not wait for absent members, because any killed process can leave this doubt.
+    /// Recovery cannot always tell whether a crash has lost acknowledged records there. That doubt is common, since
+    /// merely killing a master causes it, so the fetch does not wait for absent members.
     pub(super) fn patch_for_suspect_tail(&self, store: &Store) -> Option<Patch> {
         let DoubtfulEnd { at, epoch } = DoubtfulEnd::of(store, self.store_config.role)?;
         let log = store.log();
@@ -157,7 +157,7 @@ impl Opener<'_> {
     /// copied again at each start.
     fn sources_for_lost_tail<'s>(&'s self, store: &'s Store) -> RepairSources<'s> {
         let mut members = self.repair_sources(store);
-        // `epoch` is the epoch that contains the first byte after the log's end. 0 would mean that there is none.
+        // `epoch` contains the first byte after the log's end. `last_epoch` returns 0 if no epoch does.
         if self.store_config.role == StoreRole::Slave
             && let Some(epochs) = store.log_store().epochs()
             && let epoch @ 1.. = epochs.last_epoch(store.log().max_offset().plus(1))

@@ -85,7 +85,7 @@ impl Sends {
             self.append_all(messages, outcomes).await;
             return Skipped::new();
         }
-        // Note the half messages, because each counts as a new transaction only if deduplication does not skip it.
+        // Collect the half messages. Each counts as a new transaction only if deduplication does not skip it.
         let mut windows_ms = Vec::with_capacity(messages.len());
         let mut half_messages = Vec::new();
         for (_, plan) in plans {

@@ -2,9 +2,6 @@
 //! taken (`SendMessageProcessor` of RocketMQ 4.9.8).
 //!
 //! Waiting messages are redirected to system topics, with their destination in `REAL_TOPIC` and `REAL_QID`.
-//!
-//! `rewrite` appends a message's properties to a buffer, and returns their range there as `text`. It sets the given
-//! properties on the way, and removes those that are given with an empty value.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -73,6 +70,7 @@ pub(crate) struct Plan<'c> {
     pub(crate) ordered: bool,
     pub(crate) expects_reply: bool,
     pub(crate) due_ms: Option<i64>,
+    /// The number of messages in the send.
     pub(crate) count: usize,
     pub(crate) created_topic: bool,
     /// The message was sent to a retry topic, but becomes a dead letter because it has no attempts left, or no room for
@@ -252,7 +250,7 @@ impl Planner<'_> {
         Ok((topic, queue_id))
     }
 
-    /// A slave refuses every send, whatever else is wrong with it.
+    /// A slave refuses every send as `NotMaster`, even an invalid send.
     pub(crate) fn check_master(&self) -> Result<(), Refusal> {
         if self.config.is_slave() {
             return Err(Refusal::unavailable(
@@ -280,12 +278,12 @@ impl Planner<'_> {
         &mut self,
         header: &SendMessageRequest<'_>,
     ) -> Result<Arc<TopicConfig>, Refusal> {
-        // A topic that is known has a valid name.
         let known = self.sends.topics.with_entry(header.topic, |topic| {
             (topic.base.clone(), dedup::window_ms(&topic.extras))
         });
         let (known, window_ms) = known.unzip();
         self.dedup_window_ms = window_ms.flatten();
+        // An existing topic has a valid name.
         if known.is_none() {
             name::validate_topic(header.topic)
                 .map_err(|error| Refusal::error(error.to_string()))?;

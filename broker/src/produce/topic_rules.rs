@@ -6,7 +6,7 @@ use minimq_protocol::code::response;
 use minimq_protocol::header::{SendMessageRequest, is_true};
 use minimq_protocol::properties::{Properties, name as property};
 use minimq_protocol::refusal::RefusalKind;
-use minimq_protocol::timer::WISHES as DELIVERY_TIME_PROPERTIES;
+use minimq_protocol::timer::WISHES as TIMER_PROPERTY_NAMES;
 use minimq_protocol::{batch, name, perm};
 
 use crate::base::Refusal;
@@ -95,7 +95,7 @@ impl MessageType {
         let types = properties.iter().map(|(name, value)| match name {
             property::TRAN_MSG if is_true(value.as_bytes()) => Self::Transaction,
             property::DELAY if is_at_least(value, 1) => Self::Delay,
-            _ if DELIVERY_TIME_PROPERTIES.contains(&name) => Self::Delay,
+            _ if TIMER_PROPERTY_NAMES.contains(&name) => Self::Delay,
             property::SHARDING_KEY => Self::Fifo,
             property::PRIORITY if is_at_least(value, 0) => Self::Priority,
             _ => Self::Normal,

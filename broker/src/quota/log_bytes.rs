@@ -12,7 +12,7 @@ use super::{Owner, QuotaKind, Quotas};
 
 /// How often a topic's size is estimated while it gets sends, and how long a refused producer is told to wait.
 pub(super) const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
-/// The most queues of a topic whose files are sampled.
+/// The most queues that are sampled in one topic.
 const MAX_SAMPLED_QUEUES: usize = 64;
 
 /// Purged and expired messages count, because they still take up space in the log.

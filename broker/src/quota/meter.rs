@@ -122,7 +122,7 @@ impl Meter {
         }
     }
 
-    /// Whether the caller has to estimate the topic's size. Returns true for only one caller in each interval.
+    /// Whether the caller has to estimate the topic's size. Returns true only once per `MEASURE_INTERVAL`.
     pub(super) fn starts_measuring(&self, now: Instant) -> bool {
         let mut bucket = self.bucket.lock();
         let is_due = |size: &&mut LogSize| {

@@ -371,7 +371,10 @@ impl Registrar {
                 .get(&topic.topic_name)
                 .into_iter()
                 .collect::<Vec<_>>(),
-            None => self.topics.snapshot().1,
+            None => {
+                let (_version, all_topics) = self.topics.snapshot();
+                all_topics
+            }
         };
         topics.retain(has_wrong_order_flag);
         if topics.is_empty() {

@@ -134,6 +134,7 @@ fn assigned_queues(
         }
         // Pop mode with more members than queues: each member gets one queue.
         Some(_) if member_count > queues.len() => BTreeSet::from([member_index % queues.len()]),
+        // The member's own queues, and in pop mode those of the next `share` members.
         share => (0..=share.unwrap_or(0))
             .flat_map(|distance| {
                 allocate_queues(

@@ -137,11 +137,12 @@ pub(crate) fn heartbeat(
             return Ok(success(request).into());
         }
     };
-    // If a retry topic was created, also wait until it is registered with the name servers, because tools may look it
-    // up as soon as the consumer has started.
+    // Wait until the name servers have a new retry topic, because tools may look it up as soon as the consumer has
+    // started.
+    let has_new_retry_topic = broker.topics.version() != old_topics_version;
     Ok(
         PendingResponse::after(durability.for_change_ending_at(end), success(request))
-            .and_registered(table_versions().0 != old_topics_version),
+            .and_registered(has_new_retry_topic),
     )
 }
 

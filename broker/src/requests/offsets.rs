@@ -100,7 +100,7 @@ fn query_without_offset(broker: &Arc<Broker>, request: &Command) -> Handled {
     ))
 }
 
-/// Lookups are remembered because they explain the offset of the consumer's next pull or commit.
+/// Remembers that the consumer has looked up an offset, since its next pull or commit may jump to that offset.
 fn record_lookup(cx: &mut RequestContext<'_, '_>, queue: (&str, i32), lookup: Lookup) {
     let positions = &cx.broker.positions;
     positions.record_lookup(&mut cx.session.reads, queue, lookup);

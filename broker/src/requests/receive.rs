@@ -382,8 +382,8 @@ pub(crate) fn acknowledge_batch(
                 "the request names no message",
             )),
             _ => {
-                // Count the decoded handles against the memory limit. The request's size would understate their memory,
-                // because it has only one bit for each message.
+                // Count the decoded handles against the memory limit. The request itself is much smaller, because it
+                // has only one bit for each message.
                 let bytes = by_worker
                     .values()
                     .map(|handles| size_of_val(&**handles))

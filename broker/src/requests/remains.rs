@@ -53,9 +53,8 @@ pub(super) fn count(broker: &Arc<Broker>, request: &Command) -> Handled {
                 .map_or(is_whole_set, |first_queue_id| queue_id >= *first_queue_id)
         };
         // A message may move during the count: from a delay queue to its topic, back to a delay queue as a retry, and
-        // to the dead letters. Counting these places in that order may see a message twice, but cannot miss it. So the
-        // waiting messages are counted both before and after the topics. The second `extend_census` adds only those
-        // that have begun to wait since the first.
+        // to the dead letters. Count these places in the same order, so that a message may be counted twice but is
+        // never missed. The second `extend_census` adds only the messages that have begun to wait since the first.
         let mut waiting_census = Census::default();
         wait_for_dispatch(broker)?;
         broker

@@ -157,8 +157,7 @@ fn new_offset(
     queue_id: i32,
 ) -> Result<i64, Refusal> {
     let topic = header.topic;
-    // An explicit offset ignores `isForce`, because RocketMQ's tool never sets that flag with an offset, even for a
-    // move forward.
+    // With an explicit offset, ignore `isForce`: RocketMQ's tool never sets that flag then, even for a move forward.
     if let Some(offset) = explicit_offset(header) {
         check_offset(broker, topic, queue_id, offset)?;
         return Ok(offset);

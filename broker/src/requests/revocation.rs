@@ -37,7 +37,7 @@ pub(crate) async fn enforce_revocations(broker: Arc<Broker>) {
     broker.stopping.run_until_cancelled(enforcing).await;
 }
 
-/// An evicted client's queue locks are left to expire, because it may still be working on messages.
+/// An evicted client's queue locks are left to expire, because the client may still be working on messages.
 fn evict_unauthorized(broker: &Broker) {
     broker.pulls.refuse_unauthorized_polls();
     broker.receives.workers.check_rights();

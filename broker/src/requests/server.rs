@@ -47,7 +47,7 @@ impl BrokerService {
         Self { broker }
     }
 
-    /// Checks the requests' rights only after the wait for the catalog, so that the catalog's users apply.
+    /// Checks the requests' rights only after the wait for the catalog, so that the check uses the catalog's users.
     async fn serve_awaiting_catalog(&self, session: &mut Session, answers: &mut Answers<'_>) {
         let awaiting = session.awaiting_catalog.take().unwrap_or_default();
         if !awaiting.is_empty() {
@@ -148,9 +148,9 @@ impl Service for BrokerService {
         }
         let rights = match access::check(&self.broker, session.source(), &command) {
             Ok(rights) => rights,
-            // Admin tools send a change of users to each member of the set. A new password of the caller may thus
-            // already be in effect here, while this request is still signed with the old one. Let the request through;
-            // its handler checks the rights again.
+            // Admin tools send a change of users to each member of the set. If the caller changes its own password, the
+            // new one may already be in effect here, while this request is still signed with the old one. Let the
+            // request through; its handler checks the rights again.
             Err(_) if users::may_be_repeat(&self.broker, &command) => Rights::UNLIMITED,
             Err(refusal) => return answers.answer(command.id(), refusal.to_answer(command.id())),
         };

@@ -18,7 +18,7 @@ use super::context::{
     AuthorizedRequest, PendingResponse, Removal, RequestContext, success, success_default_remark,
 };
 
-/// A requested change. Attributes in it are edits: `+key` sets and `-key` removes.
+/// A requested change. Its attributes are edits: `+key` sets an attribute, and `-key` removes it.
 pub(super) enum SettingChange {
     Topics {
         topics: Vec<FullTopic>,
@@ -158,8 +158,8 @@ impl SettingChange {
     ) -> Result<PendingResponse, Refusal> {
         let catalog = &broker.catalog;
         let answer_after = |change| PendingResponse::after(change, answer.clone());
-        // Deploying or attaching a filter blocks a thread until a filter server answers. These permits limit such
-        // threads.
+        // Deploying or attaching a filter blocks a thread until a filter server answers. These permits limit the number
+        // of such threads.
         let permits = broker.peer_permits.semaphore(Peer::FilterServers);
         let awaits_registration = true;
         Ok(match self {

@@ -140,7 +140,7 @@ impl Retention {
     /// topics do not expire until an operator runs `mqadmin archive adopt`.
     fn is_restored(&self) -> bool {
         // A restore leaves a marker file, which is removed once the journal has recorded the restore. Check the file
-        // first, or both checks could miss the restore.
+        // first. Otherwise the restore could be recorded, and the file removed, between the two checks.
         self.log
             .config()
             .store
@@ -195,7 +195,6 @@ impl Retention {
                 round.cutoffs_ms.insert(topic, previous_cutoff_ms);
                 continue;
             }
-            // `remove` raises the topic's low watermark to the cutoff.
             match self.remove(&topic, Some(cutoff_ms), &ages.corrections) {
                 Ok((_, count)) => {
                     log_expiry(&self.log, &topic, count);

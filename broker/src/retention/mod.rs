@@ -52,7 +52,7 @@ impl Retention {
         if !self.topics.contains(topic) {
             return Err(Refusal::no_topic(topic));
         }
-        // The change from `record_purge` ends no earlier in the log than this one, so waiting for it covers both.
+        // Drop the pending change of `remove`: `record_purge` writes later, so waiting for its change covers both.
         let (_, count) = self.remove(topic, before_ms, &Corrections::default())?;
         // Expired messages can be recovered from the archive for a grace period. `record_purge` ends that period for
         // the purged messages.

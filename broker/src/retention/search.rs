@@ -18,7 +18,7 @@ use crate::state::{Corrections, LowWatermark};
 
 use super::Retention;
 
-/// After passing `n` messages, `first_unexpired` skips `n / STRIDE_DIVISOR` before its next probe. Reading every
+/// After passing `n` messages, `first_unexpired` skips `n / STRIDE_DIVISOR` more before its next probe. Reading every
 /// message would cost as much as consuming the queue.
 const STRIDE_DIVISOR: i64 = 8;
 

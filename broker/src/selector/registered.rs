@@ -60,7 +60,7 @@ type Topics = HashMap<String, HashMap<String, Registered>>;
 #[derive(Debug)]
 pub struct RegisteredFilters {
     topics: RwLock<Topics, { rank::TABLE }>,
-    /// Group → the topics on which its filter is alive, and possibly others. Changed only while `topics` is locked.
+    /// Group → a superset of the topics on which its filter is alive. Changed only while `topics` is locked.
     in_use: Mutex<HashMap<String, HashSet<String>>>,
     bytes: ByteCount,
     bloom: Option<BloomParameters>,
@@ -76,13 +76,13 @@ pub struct RegisteredFilters {
 pub struct StoredBefore {
     /// The store time of the newest message.
     pub newest_ms: i64,
-    /// Whether the filter file was written after the newest message, as in a clean shutdown. Otherwise stored bits may
-    /// have been computed for filters that the file lacks.
+    /// Whether `consumerFilter.json` was written after the newest message, as in a clean shutdown. Otherwise stored
+    /// bits may have been computed for filters that the file lacks.
     pub file_is_newer: bool,
 }
 
 impl RegisteredFilters {
-    /// The filters of `consumerFilter.json`; none if it was written with other bloom parameters.
+    /// Loads the filters of `consumerFilter.json`, or none if the file was written with other bloom parameters.
     pub fn load(
         root: &Path,
         config: &BrokerConfig,

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 
 use super::matcher::PullMatcher;
 
-/// The number of records between two deadline checks, since reading the clock costs nearly as much as a short filter
-/// expression. The deadline is also checked after 1, 2, 4 and 8 records, to stop a slow filter early.
+/// The deadline is checked only once in this many records, because reading the clock costs nearly as much as a short
+/// filter expression. It is also checked after 1, 2, 4 and 8 records, to stop a slow filter early.
 const RECORDS_PER_CHECK: usize = 16;
 
 impl PullMatcher<'_> {

@@ -129,8 +129,8 @@ impl ArchiveAudit {
         self.objects.names().iter().filter_map(segment_of).collect()
     }
 
-    /// Panics if a needed object is missing, or if a message below `expired_below` is not archived. Some broker has
-    /// deleted its log up to that offset.
+    /// Panics if a needed object is missing, or if a message below `expired_below` is not archived. `expired_below` is
+    /// the offset up to which some broker has deleted its log.
     pub(super) fn check(&self, expired_below: i64) {
         assert_eq!(
             self.unarchived.range(..expired_below).next(),
@@ -195,8 +195,8 @@ async fn verify(broker: Arc<Broker>, audit: Shared<ArchiveAudit>) {
     {
         return;
     }
-    let (only_topic, after_page) = (None, None);
-    let verified = archiver.verify(only_topic, after_page).await.unwrap();
+    let (only_topic, page_token) = (None, None);
+    let verified = archiver.verify(only_topic, page_token).await.unwrap();
     assert_eq!(verified.faults, []);
     assert!(status.topics.iter().all(|topic| topic.lost_messages == 0));
     let mut audit = audit.get();

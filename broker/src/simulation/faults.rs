@@ -294,8 +294,8 @@ fn damage_journal_record(set: &mut SimulatedSet) {
         .unwrap();
     let mut records = RecordAtRisk::all_in(&bytes, last_file_start);
     records.retain(|record| record.is_of_journal);
-    let last = records.last().filter(|_| set.rng.bool());
-    if let Some(victim) = last.or(set.rng.choice(&records)) {
+    let maybe_last = records.last().filter(|_| set.rng.bool());
+    if let Some(victim) = maybe_last.or(set.rng.choice(&records)) {
         host.damage_log(victim.body_byte_offset);
         set.log_event(format!(
             "{host_index} is killed, and its log is damaged at {}",
@@ -498,8 +498,8 @@ pub(super) fn heal_all(set: &mut SimulatedSet) {
     }
 }
 
-/// If the only member in sync has lost its disk, the name servers cannot know what is missing. An operator then elects
-/// the member with the most complete log.
+/// If the only member in sync has lost its disk, the name servers cannot know which messages the others lack. An
+/// operator then elects the member with the most complete log.
 pub(super) fn elect_if_none_is_in_sync(set: &mut SimulatedSet) {
     let committed = set.committed();
     // Epoch 0 means that the first election is still to come.
@@ -530,9 +530,9 @@ pub(super) fn elect_if_none_is_in_sync(set: &mut SimulatedSet) {
     });
 }
 
-/// Acts as the operator who gives a slave the empty store that it asks for. A slave asks if it has lost its epochs and
-/// cannot prove that its log is of this set: the master has deleted the part that both logs had in common, or the logs
-/// differ by more than one file.
+/// Acts as the operator who gives a slave the empty store that it asks for. A slave keeps its log and asks for that
+/// when it has lost its epochs and cannot prove that its log belongs to this set: the master has deleted the part that
+/// both logs had in common, or the logs differ by more than one file.
 pub(super) fn replace_slaves_that_lost_their_epochs(set: &mut SimulatedSet) {
     for id in 0..set.hosts.len() {
         let host = &mut set.hosts[id];

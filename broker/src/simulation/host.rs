@@ -115,7 +115,7 @@ pub(super) fn paused_runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
-        // Tasks that were woken from outside come first. By default, their turn depends on the count of earlier polls.
+        // Run tasks woken from outside the runtime first. By default, their turn depends on the count of earlier polls.
         .global_queue_interval(1)
         .build()
         .unwrap()
@@ -474,7 +474,7 @@ impl Host {
         }) = self.process.take()
         {
             drop(runtime);
-            // Drop the callbacks that wait for slaves. They and the log hold each other, so both would leak.
+            // Drop the callbacks that wait for slaves. They form a reference cycle with the log, so both would leak.
             broker.slaves.close_all();
         }
     }

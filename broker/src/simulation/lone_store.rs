@@ -20,7 +20,7 @@ use super::world::World;
 const ROOT: &str = "/store";
 const TOPIC: &str = "T";
 const QUEUES: i32 = 3;
-/// Later rounds may also damage the files in which the store has recorded earlier damage.
+/// There are several rounds, so that damage may also hit the files in which the store has recorded earlier damage.
 const ROUNDS: usize = 3;
 
 #[derive(Debug, PartialEq, Eq)]

@@ -237,8 +237,8 @@ impl Model {
         consumption.deliveries += 1;
         consumption.replayed_ms = None;
         // Record from when the message may be a dead letter. That normally takes `RETRIES + 1` deliveries, but a broker
-        // crash may use up an attempt without a delivery. The time is backdated by one simulation tick, since the
-        // broker acted before the client saw it.
+        // crash may use up an attempt without a delivery. The time is backdated by one tick, since the broker acted
+        // before the client saw the delivery.
         if consumption.deliveries >= RETRIES {
             consumption
                 .failed_ms

@@ -1,5 +1,6 @@
 //! The in-memory network of the simulation, with its partitions. Each broker and each name server is a numbered
-//! *endpoint*, and so are all clients together. Brokers reach the network through `SimulatedPeers`.
+//! *endpoint*, and all clients share one more. A broker's endpoint is its host's node. Brokers reach the network
+//! through `SimulatedPeers`.
 
 mod peers;
 mod wire;
@@ -158,7 +159,7 @@ fn endpoint_of(address: &str) -> usize {
 }
 
 impl Network {
-    /// A machine has the number of its first endpoint.
+    /// The number of the endpoint's machine. A name server that shares a broker's machine has that broker's number.
     fn machine_of(&self, endpoint: usize) -> usize {
         if self.has_whole_nodes && NAME_SERVERS.contains(&endpoint) {
             endpoint - NAME_SERVERS.start

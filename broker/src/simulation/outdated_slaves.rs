@@ -54,7 +54,7 @@ impl Fixture {
         });
     }
 
-    /// Separates the slave from its master for longer than the slave forwards requests.
+    /// Separates the slave from its master, and waits until the slave no longer tries to forward requests.
     fn cut_off_slave(&mut self) {
         self.0.network.get().partition(MASTER, SLAVE);
         self.0.poll_until_done(SET, |world| {

@@ -51,16 +51,16 @@ pub(super) fn run(mut world: World) {
     world.run_final_checks(0);
 }
 
-/// Ends all faults but kills one member, and waits until a new message is confirmed.
+/// Ends all faults, kills one member, and waits until a new message is confirmed.
 fn go_on_without_one(world: &mut World) {
     let set = &mut world.sets[0];
     faults::heal_all(set);
     let random_member = set.rng.usize(..set.hosts.len());
-    let lost = elected(set)
+    let victim = elected(set)
         .filter(|_| set.rng.bool())
         .unwrap_or(random_member);
-    set.log_event(format!("{lost} is killed, and stays down"));
-    set.hosts[lost].kill();
+    set.log_event(format!("{victim} is killed, and stays down"));
+    set.hosts[victim].kill();
     let deadline_ms = now_ms() + MAX_ELECTION_MS;
     while world.sets[0].master().is_none() && now_ms() < deadline_ms {
         world.tick();
@@ -75,7 +75,7 @@ fn go_on_without_one(world: &mut World) {
         let end_before = *end_before.get_or_insert(master.broker().log.end());
         let has_confirmed_more = master.confirmed_offset() > end_before;
         world.start_at_master(0, actors::SEND);
-        (!has_confirmed_more).then(|| format!("sends do not resume without {lost}"))
+        (!has_confirmed_more).then(|| format!("sends do not resume without {victim}"))
     });
 }
 

@@ -59,7 +59,7 @@ fn start_nodes(world: &mut World) {
 fn restart_a_slave(world: &mut World) {
     let slave = (world.sets[0].master().unwrap() + 1) % 3;
     world.sets[0].hosts[slave].kill();
-    // `poll_until_done` waits as long as the closure returns a complaint.
+    // `poll_until_done` waits until the closure returns `None`.
     world.poll_until_done(0, |world| {
         (world.sets[0].committed().in_sync.len() == 3).then(|| "the slave stays in sync".to_owned())
     });

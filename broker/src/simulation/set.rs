@@ -36,7 +36,7 @@ pub(super) struct SimulatedSet {
     pub(super) audit: Audit,
     pub(super) archive: Shared<ArchiveAudit>,
     last_master: Weak<Broker>,
-    /// The simulation heals faults at random, but no network partition before this time.
+    /// The simulation heals faults at random times, but it heals no network partition before this time.
     pub(super) heals_after_ms: i64,
     ticks: u32,
 }

@@ -15,7 +15,7 @@ pub(crate) struct AgeCalculator {
 
 impl AgeCalculator {
     /// Adds another broker's corrections. A clock jump that both brokers have seen is then corrected twice, which makes
-    /// messages look too young. But no timestamp moves beyond a correction's `latest_ms`.
+    /// messages look too young. The error is bounded, since no timestamp moves beyond a correction's `latest_ms`.
     pub(crate) fn add_corrections(&mut self, others: Corrections) {
         let limit_ms = self.now_ms.saturating_add(MAX_AHEAD_MS);
         let all = &mut self.corrections.0;

@@ -51,8 +51,8 @@ pub(crate) struct ArchivedTopic {
 }
 
 impl ArchivedTopic {
-    /// Replaces the start of a range in `queues` if the journal records with the real start are lost. Readers then take
-    /// the queue's start from the low watermark.
+    /// A placeholder for the start of a range in `queues`, used if the journal records with the real start are lost.
+    /// Readers then take the queue's start from the low watermark.
     pub(crate) const UNKNOWN_START: i64 = -1;
 
     /// The log offset at which the next segment begins.

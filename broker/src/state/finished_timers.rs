@@ -73,6 +73,7 @@ impl FinishedTimers {
         self.waiting_bits(offset / TIMERS_PER_BLOCK, &(offset..offset + 1)) == 0
     }
 
+    /// The first offset at or after `from` that is not done.
     pub(crate) fn first_waiting(&self, mut from: i64) -> i64 {
         let done = self.0.lock();
         loop {

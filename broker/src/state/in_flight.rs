@@ -16,7 +16,7 @@ use super::offsets::OffsetTable;
 #[derive(Debug, Default)]
 pub(crate) struct InFlightTopic {
     pub(crate) queues: BTreeMap<i32, InFlightQueue>,
-    /// A random number that is replaced on every change, so that readers can detect changes. 0 only before the
+    /// A random number that is replaced on every change, so that readers can detect changes. It is 0 only before the
     /// first change.
     pub(crate) version: u64,
 }
@@ -27,8 +27,8 @@ type ByGroupAndTopic<T> = HashMap<Arc<str>, HashMap<Arc<str>, T>>;
 struct TableContent {
     entries: ByGroupAndTopic<InFlightTopic>,
     pending: PendingCounts,
-    /// `None` for pull mode. For POP mode, the *share*: the number of other members with which each consumer shares its
-    /// queues.
+    /// `None` for pull mode. For POP mode, the *share*: each consumer also reads the queues of that many other members,
+    /// or all queues if the share is 0.
     modes: ByGroupAndTopic<Option<i32>>,
 }
 
@@ -174,8 +174,8 @@ impl InFlightTable {
         )
     }
 
-    /// The changes that rebuild this table, each with at most `max_steps` steps. An item has either the queues or the
-    /// mode of one group and topic.
+    /// The changes that rebuild this table, each with at most `max_steps` steps. Each item covers one group and topic,
+    /// and has either their queues or their consume mode.
     pub(crate) fn snapshot_items(&self, max_steps: usize) -> impl Iterator<Item = Vec<Change>> {
         let content = self.0.read();
         let entries = group_topic_pairs(&content.entries)

@@ -15,7 +15,7 @@ use crate::base::{HashMap, Mutex};
 
 const LOCK_TTL_MS: i64 = 60_000;
 
-/// One lock.
+/// A client's lock on one queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueueLock {
     /// The client that holds the lock.

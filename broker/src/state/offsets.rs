@@ -27,8 +27,8 @@ pub struct OffsetTable {
     slave_commits: Mutex<SlaveCommits>,
 }
 
-/// Commits that a slave receives while its master is unreachable. They are kept apart from the table, which mirrors the
-/// master's. They are discarded once the log no longer ends at `log_end`, because replication has then resumed.
+/// Commits that a slave receives while its master is unreachable. They are kept apart from the offsets that replication
+/// brings. They are discarded once the log no longer ends at `log_end`, because replication has then resumed.
 #[derive(Debug, Default)]
 struct SlaveCommits {
     log_end: i64,

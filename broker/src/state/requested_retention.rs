@@ -1,4 +1,4 @@
-//! The retention that is explicitly requested for a topic. Where there is one, it is the topic's configured retention.
+//! A topic's *requested* retention: the time that `reserve.time` or `deadLetterReserveTime` sets for it, if any.
 
 use minimq_protocol::body::FullTopic;
 use minimq_protocol::internal::attributes::RESERVE_TIME;

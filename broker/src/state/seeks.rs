@@ -19,6 +19,7 @@ impl Seeks {
         self.0.read(group, topic, is_listed).unwrap_or(false)
     }
 
+    /// Adds the change's queues to the pending ones if `change.is_pending`, and otherwise removes them.
     pub(super) fn apply(&self, mut change: Seek) {
         let pending = self.0.get(&change.group, &change.topic);
         let pending = pending.map_or_else(BTreeSet::new, |seek| seek.queue_ids);

@@ -56,7 +56,7 @@ impl Skips {
         });
     }
 
-    /// With `None`, removes the group's skips in all topics.
+    /// Without a `topic`, removes the group's skips in all topics.
     pub(super) fn remove(&self, group: &str, topic: Option<&str>) {
         self.0.remove_one_or_all(group, topic);
     }

@@ -23,7 +23,7 @@ impl Item for TopicConfig {
 
     fn read(json: &[u8]) -> Result<(DataVersion, Entries<Self>), BodyError> {
         let mut table: FullTopicTable = decode_table(json)?;
-        // The map's key is authoritative for a topic's name.
+        // The map key overrides the name inside the entry.
         for (name, topic) in &mut table.topic_config_table {
             Arc::make_mut(&mut topic.base).topic_name.clone_from(name);
         }

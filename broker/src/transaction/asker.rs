@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Chooses which producer to ask. All producer groups share its one counter.
+/// Chooses which producer to ask. All producer groups share one counter.
 #[derive(Debug, Default)]
 pub struct Asker {
     counter: AtomicUsize,

@@ -95,7 +95,7 @@ impl Transactions {
     }
 }
 
-/// Validates the request. `None` if it neither commits nor rolls back.
+/// Validates the request, and plans its effect. `None` if the request neither commits nor rolls back.
 fn plan(
     transactions: &Transactions,
     config: &BrokerConfig,

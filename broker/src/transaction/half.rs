@@ -121,8 +121,8 @@ pub(super) fn find_copy_of_deleted_half(
     };
     let store = &transactions.store;
     let waiting = queue.waiting_offsets(transactions.log.tables());
-    // Once a half message's copy is in the log, `waiting` may start after the half message. But `waiting` includes the
-    // copy only when it is dispatched, so also search the offsets that are not dispatched yet.
+    // A half message may leave `waiting` as soon as its copy is in the log, but the copy enters `waiting` only when it
+    // is dispatched. So also search the offsets that are not dispatched yet.
     let next_offset = store
         .log_store()
         .next_queue_offset(name::TRANS_HALF_TOPIC, QUEUE);

@@ -1,7 +1,7 @@
 //! The periodic check of open transactions (`TransactionalMessageServiceImpl` of RocketMQ 4.9.8).
 //!
-//! A round stops at the first half message that is too young to check. An open transaction that the round passes is
-//! *requeued*: its half message is copied to the end of the queue, with the number of checks so far.
+//! A round stops at the first half message that is too young to check. It requeues the open transactions before that
+//! message, and each copy carries the number of checks so far. The parent module defines these terms.
 //!
 //! `begin_round` reads the op messages. `scan_next_batch` and `ask_producers` then alternate. Last, `finish` stores the
 //! positions in the half queue and the op queue as offsets of the group `CID_RMQ_SYS_TRANS`.
@@ -9,7 +9,7 @@
 //! Differences from 4.9.8:
 //!
 //! * All op messages are read before a producer is asked, even those that arrived during the round.
-//! * Requeuing a message during a custom immunity time (the wait before its first check) does not count as a check.
+//! * Requeuing a message during a custom immunity time does not count as a check.
 //! * A round in which no producer is connected does not count as a check either, until the message is older than
 //!   `transactionWaitForProducerMillis`.
 //! * Ending a half message also ends its copies.
@@ -180,7 +180,7 @@ impl Transactions {
 }
 
 impl Round {
-    /// Returns whether the round goes on.
+    /// Processes the next batch of half messages. Returns whether the round goes on.
     fn scan_next_batch(&mut self) -> bool {
         if self.started.elapsed() >= MAX_ROUND_TIME || self.transactions.stopping.is_cancelled() {
             return false;
@@ -399,8 +399,8 @@ impl Round {
             Some(_) => transactions
                 .waiting
                 .disk_allowance_for_copy(message.physical_offset()),
-            // A normal round ends if the store refuses messages, which `writer_for_copies` tests. The producer's commit
-            // would be refused too, so a check would be wasted.
+            // `writer_for_copies` fails if the store refuses messages, and that ends a normal round. The producer's
+            // commit would be refused too, so a check would be wasted.
             None => transactions
                 .log
                 .writer_for_copies()
@@ -437,9 +437,9 @@ impl Round {
 
     /// Copies a message to the end of the queue without a check, so that it does not block the messages after it.
     fn requeue(&mut self, message: &MessageView) -> ScanControl {
-        let recorded =
+        let from_property =
             half::numeric_property(message.properties(), property::TRAN_PREPARED_QUEUE_OFFSET);
-        let original = recorded.unwrap_or(message.queue_offset()).to_string();
+        let original = from_property.unwrap_or(message.queue_offset()).to_string();
         let added = [(property::TRAN_PREPARED_QUEUE_OFFSET, &*original)];
         match self.append_copy(message, name::TRANS_HALF_TOPIC, &added) {
             Ok(_) => ScanControl::Continue,

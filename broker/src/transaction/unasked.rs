@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 const MAX_GROUPS: usize = 100;
 const MAX_NAME_LEN: usize = 255;
 
-/// For each producer group: the number of transactions that cannot be checked, and the queue offset of the newest copy
-/// with which one of their half messages was requeued.
+/// For each producer group: the number of transactions that cannot be checked, and the queue offset of the newest
+/// requeued copy of their half messages.
 #[derive(Default)]
 pub(crate) struct UnreachableGroups(BTreeMap<String, (usize, i64)>);
 

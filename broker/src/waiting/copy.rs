@@ -239,7 +239,7 @@ fn origin(level: Option<i32>, &Timer { offset, .. }: &Timer) -> Origin {
 fn is_done(level: Option<i32>, timer: &Timer, tables: &Tables) -> bool {
     match level {
         Some(level) => tables.delay.offset(level) > Some(timer.offset),
-        // The table has the finished timers.
+        // `tables.timers` holds only the finished timers.
         None => tables.timers.contains(timer.offset),
     }
 }
@@ -249,7 +249,7 @@ fn is_done(level: Option<i32>, timer: &Timer, tables: &Tables) -> bool {
 fn properties_for_move(level: Option<i32>, timer: &Timer, record: &MessageView) -> PropertiesBuf {
     let properties = record.properties();
     if level.is_some() {
-        // A timed message is delivered 1 ms after its `TIMER_OUT_MS`. Subtract that, so that the delivery time does not
+        // A timer is delivered 1 ms after its `TIMER_OUT_MS`. Subtract that, so that the delivery time does not
         // change.
         let due = (timer.due_ms - 1).to_string();
         return with_properties(properties, &[(property::TIMER_OUT_MS, &due)]);

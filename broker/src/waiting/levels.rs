@@ -30,7 +30,7 @@ impl Waiting {
         }
         let batch_end = offsets.end.min(offsets.start + BATCH_SIZE);
         // `None` means that retention has nothing to delete, and compares below every `Some`.
-        let relocate_below = self.moves_below();
+        let moves_below = self.moves_below();
         let delay_ms = self.delay_levels.delay_ms(level).unwrap_or(0);
         let max_delay_ms = delay_ms.saturating_add(MAX_CLOCK_SKEW_MS);
         let max_plausible_due_ms = self.clock.now_ms().saturating_add(max_delay_ms);
@@ -38,7 +38,7 @@ impl Waiting {
             let message = message?;
             let target = if message.due_ms <= now_ms {
                 CopyTarget::Topic
-            } else if Some(message.log_offset) < relocate_below
+            } else if Some(message.log_offset) < moves_below
                 || message.due_ms > max_plausible_due_ms
             {
                 CopyTarget::EndOfLog

@@ -77,7 +77,7 @@ impl ListingCache<Schedule> {
             for (index, timer) in timers.iter().enumerate() {
                 if ends_page(*timer)? {
                     let after = (timer.due_ms, timer.offset);
-                    // Put the rest back for the next page. They go one by one, because `add` takes timers of one block.
+                    // Put the other timers back for the next page, one at a time: `add` takes timers of one block only.
                     timers[index + 1..]
                         .chunks(1)
                         .for_each(|later| remaining.add(later));

@@ -28,7 +28,7 @@ use super::queue::WaitQueue;
 
 /// How long a request waits for the key index to catch up with the commit log.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of records with one key that are examined. In the timer queue, those of all topics count together.
+/// Maximum number of records with one key that are examined. In the timer queue, the limit spans all topics.
 const MAX_RECORDS_PER_KEY: usize = 1_000_000;
 /// Maximum number of records with the same topic and id that a recall considers.
 const MAX_COPIES: usize = 1024;
@@ -133,7 +133,7 @@ impl Waiting {
             .recalled
             .fetch_add(unfinished_offsets.len() as u64, Ordering::Relaxed);
         // Remove the copies from the in-memory schedule by reloading their blocks of the timer queue. If the schedule
-        // is locked, leave it: finished timers are skipped when they become due.
+        // is locked, skip the reload: finished timers are dropped anyway when they become due.
         if let (Some(queue), Some(mut schedule)) = (
             WaitQueue::timers(&self.store),
             self.timers.schedule.try_lock(),

@@ -19,8 +19,8 @@ use super::queue::{WaitKind, WaitQueue};
 /// The offset from which the log must be retained.
 ///
 /// The offset advances when waiting messages are delivered or moved. But a power cut or a failover could lose the new
-/// copies, and the originals would then be needed again. So a new offset stays `pending` until everything that was
-/// appended before it was computed is durable.
+/// copies, and the originals would then be needed again. So a new offset stays `pending` until the log is durable up
+/// to where it ended when that offset was computed.
 #[derive(Debug, Default)]
 pub(super) struct RetainedLog {
     from: i64,

@@ -1,5 +1,5 @@
 //! The master's thread that delivers due timers and delayed messages, and moves those that block the deletion of a log
-//! file. Each *round* handles one batch of each queue. The thread then sleeps until the next message is due or a new
+//! file. Each round handles one batch of each queue. The thread then sleeps until the next message is due or a new
 //! one arrives.
 
 use std::sync::atomic::Ordering;

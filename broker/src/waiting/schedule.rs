@@ -1,7 +1,6 @@
-//! Orders timers by due time, whereas their queue has them in arrival order. A *block* is `TIMERS_PER_BLOCK`
-//! consecutive offsets of that queue. Memory holds only the earliest timer of each block. When that timer is due, the
-//! block's other timers are read from the queue. So ten million timers take a few megabytes, however their times are
-//! spread.
+//! Orders timers by due time, whereas their queue has them in arrival order. Memory holds only the earliest timer of
+//! each block. When that timer is due, the block's other timers are read from the queue. So ten million timers take a
+//! few megabytes, however their times are spread.
 //!
 //! Each round of delivery goes like this:
 //!

@@ -1,4 +1,4 @@
-//! Delivers and moves timers on a master. A *block* is a range of `TIMERS_PER_BLOCK` offsets in the timer queue.
+//! Delivers and moves timers on a master.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -99,7 +99,7 @@ impl Waiting {
         Ok(schedule.next_due_ms().map(|due| due.saturating_add(1)))
     }
 
-    /// Frees the memory of a broker that is no longer master.
+    /// Frees the schedule and the cached listings, which only a master needs.
     pub(crate) fn forget_timers(&self) {
         *self.timers.schedule.lock() = Schedule::default();
         self.timers.listings_by_time.clear();

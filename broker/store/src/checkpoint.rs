@@ -37,7 +37,7 @@ const LOG_START_AT: usize = 96;
 const CONFIRMED_AT: usize = 108;
 const EXTENSION_MAGIC: &[u8; 8] = b"mqstore1";
 
-/// The content of the file when it was read.
+/// The times and offsets in the checkpoint file, except for the log start and the confirmed offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CheckpointContent {
     /// Store time of the newest message that is flushed in the log, ms; 0 if nothing is known.

@@ -85,6 +85,7 @@ struct FlushScratch {
 
 #[derive(Default)]
 struct FlushStats {
+    /// How many waiting senders got their answer.
     answered: usize,
     /// `None`: no sync was needed.
     sync_time: Option<Duration>,
@@ -116,8 +117,8 @@ impl Settings {
         }
     }
 
-    /// Time between two checks of the log. It is shorter than `interval` by `sync_time`, the duration of the last
-    /// flush, so that the next flush also ends within `interval`.
+    /// Time between two checks for unflushed bytes. It is shorter than `interval` by `sync_time`, the duration of
+    /// the last flush, so that the next flush also ends within `interval`.
     fn check_period(&self, sync_time: Duration) -> Duration {
         // Also subtract a margin of a tenth, but keep at least half of the interval.
         self.interval - (sync_time + self.interval / 10).min(self.interval / 2)
@@ -133,7 +134,7 @@ impl Settings {
 }
 
 /// Whether the next sync should wait for the senders that were just `answered` to send again. A single sender gains
-/// nothing from that. If `waiting` is already half of `answered`, the senders probably do not send in lockstep.
+/// nothing from that. If `waiting` is at least half of `answered`, the senders probably do not send in lockstep.
 fn is_worth_gathering(answered: usize, waiting: usize) -> bool {
     answered > 1 && waiting < answered / 2
 }

@@ -246,8 +246,8 @@ pub fn topic_deleted_at(store: &Store, topic: &str) -> Option<i64> {
         .then_some(deleted_at)
 }
 
-/// Whether the log may have lost its last records before this start. It may if the store comes from a backup, lost
-/// power while running without `SYNC_FLUSH`, or crashed and cannot rule out a power cut.
+/// Whether the log may have lost its last records before this start. That is possible after a restore from a backup, a
+/// power cut without `SYNC_FLUSH`, or a crash that may have been a power cut.
 #[must_use]
 pub fn may_have_lost_its_end(store: &Store) -> bool {
     store.log_store().last_run.may_have_lost_end()

@@ -89,8 +89,8 @@
 //! Damage and replication:
 //! - A *part* is a damaged range of the log in the `DamageList`, with the state of its repair.
 //! - A part is *given up* when the broker stops waiting for another broker's copy of it.
-//! - A record is *intact* if it passes validation, and a replicated store is intact unless it may have lost
-//!   acknowledged messages.
+//! - A record is *intact* if it passes validation. A replicated store is *intact* unless it may have lost acknowledged
+//!   messages.
 //! - The *scrub* is the background check of log, queues and index.
 //! - A *replicated* store is one that has the file `epochs`, with its replication state.
 //! - An *epoch* is a range of the log that one master wrote.

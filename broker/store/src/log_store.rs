@@ -340,8 +340,8 @@ impl LogStore {
         }
     }
 
-    /// Clears the mark that the log may lack acknowledged messages, as it may after a power cut. A slave calls this
-    /// once it has caught up, and a master once it serves again.
+    /// Sets `EpochsContent::intact` again, for example after a power cut has cleared it. A slave calls this once it has
+    /// caught up, and a master once it serves again.
     ///
     /// # Errors
     /// When the file `epochs` cannot be written.
@@ -441,8 +441,8 @@ impl LogStore {
         counts
     }
 
-    /// Restarts the offsets of a topic's queues at 0. Returns the end of the log at that moment, after which messages
-    /// have the new offsets.
+    /// Restarts the offsets of a topic's queues at 0. Returns the current end of the log: messages from that log offset
+    /// on have the new queue offsets.
     pub fn forget_topic(&self, topic: &str) -> PhysicalOffset {
         self.appender.with_queues(|queues| {
             queues.forget_topic(topic);

@@ -50,8 +50,8 @@ pub fn restore_next_offsets(
             offsets.raise(topic, queue_id, next_offset);
             had_messages
         });
-        // Only a queue that has had no message in this store is told where to start. Any other queue starts at its
-        // first message, even if that is not dispatched yet.
+        // Set the consume queue's first offset only if the queue has had no message in this store. Otherwise the queue
+        // starts at its first message, even if that message is not dispatched yet.
         if !had_messages {
             store
                 .queues()

@@ -15,9 +15,10 @@ use crate::error::StoreError;
 use crate::offset::PhysicalOffset;
 use crate::store::Store;
 
-/// The topic of the records that only take up room.
+/// The topic of padding records.
 pub const PADDING_TOPIC: &str = "rmq_sys_PADDING";
 const MAX_BODY: i64 = 1 << 20;
+/// An upper bound for the length of a padding record without a body.
 const MAX_EMPTY_RECORD_LEN: usize = 256;
 
 /// The message is flagged as rolled back, so that it gets neither a queue entry nor an index entry.

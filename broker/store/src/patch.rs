@@ -90,7 +90,7 @@ fn contains_journal_topic(store: &Store, log_range: &Range<i64>) -> bool {
         .is_some_and(|bytes| memchr::memmem::find(&bytes, JOURNAL_TOPIC.as_bytes()).is_some())
 }
 
-/// The bytes of a part of the log, as far as they are in one file.
+/// Reads a range of the log, but not beyond the end of the file in which the range starts.
 fn read_log(store: &Store, log_range: &Range<i64>) -> Option<Bytes> {
     let log = store.log();
     let from = PhysicalOffset(log_range.start);

@@ -108,8 +108,8 @@ pub(crate) struct RecentRecord {
     sys_flag: i32,
     topic_len: u16,
     properties_len: u16,
-    /// Length of the seal, which follows the other properties.
-    checksum_len: u16,
+    /// The seal follows the other properties.
+    seal_len: u16,
 }
 
 impl RecentRecord {
@@ -131,7 +131,7 @@ impl RecentRecord {
             sys_flag: fields.written_sys_flag(),
             topic_len: u16::try_from(fields.topic.len()).ok()?,
             properties_len: u16::try_from(properties_len).ok()?,
-            checksum_len: u16::try_from(size.saturating_sub(fields.encoded_len())).ok()?,
+            seal_len: u16::try_from(size.saturating_sub(fields.encoded_len())).ok()?,
         })
     }
 
@@ -148,8 +148,7 @@ impl RecentRecord {
             sys_flag: record.sys_flag(),
             topic_len: u16::try_from(topic.len()).ok()?,
             properties_len: u16::try_from(properties.len()).ok()?,
-            checksum_len: u16::try_from(record.stored_properties().len() - properties.len())
-                .ok()?,
+            seal_len: u16::try_from(record.stored_properties().len() - properties.len()).ok()?,
         })
     }
 
@@ -157,7 +156,7 @@ impl RecentRecord {
     pub(crate) fn topic_and_properties_range(&self) -> Range<i64> {
         // The 2 bytes between topic and properties hold the length of the properties.
         let len = i64::from(self.topic_len) + 2 + i64::from(self.properties_len);
-        let end = self.end() - i64::from(self.checksum_len);
+        let end = self.end() - i64::from(self.seal_len);
         end - len..end
     }
 
@@ -175,12 +174,12 @@ impl RecentRecord {
             return None;
         }
         // A record ends with: topic, length of the properties (2 bytes), properties, seal.
-        let properties_end = bytes.len().checked_sub(usize::from(self.checksum_len))?;
+        let properties_end = bytes.len().checked_sub(usize::from(self.seal_len))?;
         let properties_at = properties_end.checked_sub(usize::from(self.properties_len))?;
         let topic_end = properties_at.checked_sub(2)?;
         let topic_at = topic_end.checked_sub(usize::from(self.topic_len))?;
         let properties = bytes.get(properties_at..properties_end)?;
-        let value = |span: Option<ValuePosition>| span.and_then(|span| span.value_in(properties));
+        let value = |at: Option<ValuePosition>| at.and_then(|at| at.value_in(properties));
         Some(DispatchRecord {
             topic: std::str::from_utf8(bytes.get(topic_at..topic_end)?).ok()?,
             queue_id: self.queue_id,

@@ -367,7 +367,7 @@ impl Store {
     ) -> Result<bool, StoreError> {
         let queues = self.queues.of_topic(topic);
         let has_queues = |topic: &&str| !self.queues.of_topic(topic).is_empty();
-        let mut has_messages = !queues.is_empty() || STAGING_TOPICS.iter().any(has_queues);
+        let mut may_have_messages = !queues.is_empty() || STAGING_TOPICS.iter().any(has_queues);
         // The recreated topic's next offsets come from its queues, and from the records that are not dispatched yet.
         let mut recreated_offsets = QueueOffsets::default();
         for queue in queues
@@ -380,9 +380,9 @@ impl Store {
         let mut undispatched =
             LogScanner::over(Arc::clone(log), dispatched.max(log.min_offset()).get());
         undispatched.each(log.max_offset().get(), |record| {
-            has_messages |= STAGING_TOPICS.contains(&record.topic());
+            may_have_messages |= STAGING_TOPICS.contains(&record.topic());
             if record.topic() == topic {
-                has_messages = true;
+                may_have_messages = true;
                 if record.physical_offset() >= below.get() {
                     recreated_offsets.advance_past(record);
                 }
@@ -393,15 +393,15 @@ impl Store {
         for (_, queue_id, next) in recreated_offsets.iter() {
             offsets.raise(topic, queue_id, next);
         }
-        Ok(has_messages)
+        Ok(may_have_messages)
     }
 
     fn delete_topics(&self, topics: &[&str]) -> Result<usize, StoreError> {
         let _one_at_a_time = self.deletion.lock();
         self.begin_deletion(topics)?;
         // The log offset at which a topic's queue offsets restart separates its deleted messages from its new ones.
-        let restart_offsets = |topic: &&str| self.log_store.forget_topic(topic);
-        let below: Vec<_> = topics.iter().map(restart_offsets).collect();
+        let reset_queue_offsets = |topic: &&str| self.log_store.forget_topic(topic);
+        let below: Vec<_> = topics.iter().map(reset_queue_offsets).collect();
         // Flush before recording these log offsets. Otherwise a power cut could shorten the log, so that new messages
         // would lie below the offsets and count as deleted.
         self.log_store.flush()?;

@@ -1,7 +1,8 @@
 //! Measures the fsyncs of the commit log, so that the broker can detect a slow or hung disk.
 //!
 //! The *wait* estimates how long syncs hold up a send that arrives at a random moment. It is the sum of the syncs'
-//! squared durations, divided by the length of the period. The *recurring wait* leaves out isolated slow syncs.
+//! squared durations, divided by the length of the period: a longer sync both delays more sends and delays each longer.
+//! The *recurring wait* leaves out isolated slow syncs.
 //!
 //! Reading the results never waits for the disk. All times are monotonic, and come from the caller.
 
@@ -21,7 +22,7 @@ const MIN_WINDOW: Duration = Duration::from_secs(3);
 const MIN_SYNCS: u32 = 3;
 /// Older syncs are ignored, because the disk may have changed since.
 const MAX_AGE: Duration = Duration::from_secs(30);
-/// The recurring wait leaves out this many of the worst buckets, as accidents.
+/// The recurring wait leaves out this many of the worst buckets, as outliers.
 const ACCIDENTAL_STALLS: usize = 2;
 /// The recurring wait is capped at the longest sync in this window, which ends with the newest sync. So the wait falls
 /// as soon as the disk recovers.
@@ -123,8 +124,8 @@ impl SyncMonitor {
 
     /// How far the most overdue running sync is past its deadline.
     pub fn stall(&self, now: Duration) -> Duration {
-        let oldest = self.0.lock().running_deadlines.iter().copied().min();
-        oldest.map_or(Duration::ZERO, |due| now.saturating_sub(due))
+        let earliest_due = self.0.lock().running_deadlines.iter().copied().min();
+        earliest_due.map_or(Duration::ZERO, |due| now.saturating_sub(due))
     }
 
     /// The typical duration of the recent syncs (the median of the buckets' means), the minimum, and the waits. `None`

@@ -1,5 +1,5 @@
 //! Admin requests that create, read and delete consumer groups at brokers. A "full" group includes the settings added
-//! by RocketMQ 5. A number in parentheses is a request code.
+//! by RocketMQ 5.
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{

@@ -1,5 +1,4 @@
 //! Admin requests for the name servers' key-value store, which also holds the order configurations.
-//! The numbers in parentheses are request codes.
 
 use std::collections::BTreeMap;
 

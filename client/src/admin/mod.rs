@@ -190,7 +190,6 @@ impl Admin {
     async fn call_all_name_servers(&self, request: Command) -> Result<()> {
         let mut result = Err(Error::NoNameServer);
         let mut failed = false;
-        // Tracks whether any name server may have applied the request.
         let mut effects = SideEffects::None;
         for addr in self.name_servers() {
             let answer = self.call(&addr, request.clone()).await;

@@ -28,7 +28,7 @@ impl Admin {
         let (info, clusters_with_catalog) = self.cluster_info_with_catalogs().await?;
         let sets = sets_of_only_cluster(&info)?;
         let masters = masters(info.broker_addr_table.values());
-        // Fail if a set has no master. That set may already have the topic, and if it does not, it would never get it.
+        // Fail if a set has no master: that set either has the topic already, or would be left without it.
         // With a catalog, however, another master can make the change for all sets.
         if let Some(unavailable) = sets
             .iter()

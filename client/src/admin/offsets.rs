@@ -188,8 +188,8 @@ impl Admin {
         timestamp: i64,
         forward: bool,
     ) -> Result<Vec<QueueReset>> {
-        // Read all offsets before setting any. Once a new group has an offset in one queue, the broker reports that it
-        // is at the beginning of the other queues. Without `forward`, those queues would then not be reset.
+        // Read all offsets before setting any. Once a new group has an offset in one queue, the broker places the
+        // group at the beginning of the other queues. Without `forward`, those queues would then not be reset.
         let mut resets = Vec::new();
         for queue in queues {
             resets.push(self.plan_reset(queue, group, timestamp, forward).await?);

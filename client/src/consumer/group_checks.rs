@@ -41,7 +41,7 @@ pub(super) async fn watch_absent_sets(membership: Arc<Membership>) {
 }
 
 /// Reports a problem for each topic whose messages the group misses because its members' subscriptions differ.
-/// Broadcasting consumers do not run this task. Never returns.
+/// Does not run for a broadcasting consumer, or one with manually assigned queues. Never returns.
 pub(super) async fn watch_subscriptions(membership: Arc<Membership>) {
     let mut problems = BTreeMap::new();
     loop {

@@ -290,8 +290,8 @@ impl HealthIndicator {
         if self.is_healthy() {
             return;
         }
-        // Looking up a topic's queues does not count as delivering. Neither does the retry topic, which carries no new
-        // messages.
+        // A topic's part only looks up the queues, so it delivers nothing. Parts of the retry topic do not count,
+        // because that topic has no new messages.
         let delivers = match &self.part {
             ConsumerPart::Topic(_) => false,
             ConsumerPart::Queue(MessageQueue { topic, .. })

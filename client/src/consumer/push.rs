@@ -176,7 +176,7 @@ impl PushConsumerBuilder {
         O: Into<OrderedOutcome>,
     {
         self.spec.settings.is_ordered = true;
-        // The span limits how far consumption runs ahead of a stuck message. An ordered handler never runs ahead.
+        // `max_span` limits how far consumption runs ahead of a stuck message. An ordered handler never runs ahead.
         self.spec.settings.limits.span = None;
         if let Some(receiving) = &mut self.spec.settings.receiving {
             receiving.in_order = true;

@@ -82,6 +82,7 @@ pub(crate) struct Settings {
     pub(crate) suspend_time: Duration,
     pub(crate) commit_every: Duration,
     pub(crate) rebalance_every: Duration,
+    /// How long a broker may hold a long poll.
     pub(crate) pull_hold: Duration,
     pub(crate) drain: Option<Duration>,
     pub(crate) on_assignment: Option<AssignmentCallback>,
@@ -144,7 +145,7 @@ impl Settings {
     }
 
     /// Limits a pull's answer to a quarter of the memory budget, so that one answer does not use up a small budget.
-    /// `None` leaves the limit to the broker.
+    /// With a large budget, returns `None`, which leaves the limit to the broker.
     pub(crate) fn pull_bytes(&self) -> Option<i32> {
         const MAX_ANSWER_BYTES: usize = 16 << 20;
         let bytes = self.limits.bytes.div_ceil(4);

@@ -95,13 +95,13 @@ impl Stats {
         if failures > 0 {
             let minute = second / 60;
             match entry.failures.back_mut() {
-                Some((last, count)) if *last == minute => *count += failures,
+                Some((last_minute, count)) if *last_minute == minute => *count += failures,
                 _ => entry.failures.push_back((minute, failures)),
             }
             while entry
                 .failures
                 .front()
-                .is_some_and(|(first, _)| first * 60 + FAILURE_WINDOW_SECS < second)
+                .is_some_and(|(first_minute, _)| first_minute * 60 + FAILURE_WINDOW_SECS < second)
             {
                 entry.failures.pop_front();
             }

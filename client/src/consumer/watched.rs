@@ -74,8 +74,8 @@ impl<'a> HookScope<'a> {
 }
 
 /// Sets OpenTelemetry's error fields, if the span declares them.
-fn record_failure(span: &Span, outcome: HandlerEnd) {
-    let kind = match outcome {
+fn record_failure(span: &Span, end: HandlerEnd) {
+    let kind = match end {
         HandlerEnd::Done => return,
         HandlerEnd::Failed => "failed",
         HandlerEnd::TimedOut => "timed_out",

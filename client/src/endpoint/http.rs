@@ -20,7 +20,7 @@ pub(crate) async fn fetch_endpoint(url: &str, timeout: Duration) -> Result<Strin
     let io_error = |source| Error::io(format!("asking {url} for name servers"), source);
     let target = url.to_owned();
     let exchange = tokio::task::spawn_blocking(move || http_get(&target, timeout));
-    // This timeout includes the wait for a blocking thread, while the one in `http_get` releases that thread.
+    // This timeout also covers the wait for a blocking thread. `http_get` needs its own, to free that thread.
     // The nested results are, from the outside: the timeout, the blocking task, and the HTTP request.
     match tokio::time::timeout(timeout, exchange).await {
         Ok(Ok(Ok((status, body)))) => parse_address_list(status, &body).ok_or_else(|| {

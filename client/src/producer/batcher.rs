@@ -8,7 +8,7 @@
 //!    free, the sender waits for *room*.
 //! 2. `Batcher::put` appends the message to the open batch, and returns a `BatchSlot` on which the sender waits.
 //! 3. The batch is closed, usually by `put` at the size or count limit, or by `send_due_batches` after
-//!    `Batching::linger`. The type `FullBatch` holds any closed batch, full or not.
+//!    `Batching::linger`.
 //! 4. `dispatch` spawns `send_closed_batch`, which takes an in-flight permit, returns the `capacity` permits, and sends
 //!    the batch.
 //! 5. `ResultReporter` wakes the senders, and each takes its own receipt from the batch's result.
@@ -76,8 +76,8 @@ pub(super) fn flush_and_close(shared: &Arc<ProducerState>) {
     }
 }
 
-/// A hand-written future, so that callers can poll it by reference without an allocation. It does nothing until it is
-/// polled.
+/// The future of one batched send, which does nothing until it is polled. It is written by hand, so that callers can
+/// poll it by reference without an allocation.
 pub(super) struct BatchedSend<'p> {
     shared: &'p Arc<ProducerState>,
     state: State<'p>,

@@ -151,7 +151,10 @@ async fn run_batch_sender(shared: Arc<ProducerState>, queue: MessageQueue) {
         by_queue: pending_by_queue,
         ..
     } = &shared.pending_queues;
-    let mut guard = RemoveOnDrop(&shared, Some(&queue));
+    let mut guard = RemoveOnDrop {
+        shared: &shared,
+        queue: Some(&queue),
+    };
     loop {
         // `Ok` is a batch to send now. `Err` holds what to wait for: the remaining linger time, or the signal that a
         // batch is full.
@@ -163,7 +166,7 @@ async fn run_batch_sender(shared: Arc<ProducerState>, queue: MessageQueue) {
             let Some((_, first)) = pending.waiting.front() else {
                 by_queue.remove(&queue);
                 // Disarm the guard, because a later send may add a new pending queue.
-                guard.1 = None;
+                guard.queue = None;
                 return;
             };
             let remaining = batching.linger.saturating_sub(first.enqueued_at.elapsed());
@@ -189,12 +192,15 @@ async fn run_batch_sender(shared: Arc<ProducerState>, queue: MessageQueue) {
 }
 
 /// Removes the pending queue if its task is dropped, which fails the waiting sends.
-struct RemoveOnDrop<'e>(&'e ProducerState, Option<&'e MessageQueue>);
+struct RemoveOnDrop<'e> {
+    shared: &'e ProducerState,
+    queue: Option<&'e MessageQueue>,
+}
 
 impl Drop for RemoveOnDrop<'_> {
     fn drop(&mut self) {
-        if let Some(queue) = self.1 {
-            self.0.pending_queues.by_queue.lock().remove(queue);
+        if let Some(queue) = self.queue {
+            self.shared.pending_queues.by_queue.lock().remove(queue);
         }
     }
 }

@@ -123,6 +123,7 @@ impl QueueSelector {
     }
 
     pub(super) fn counter(&self, topic: &str) -> Arc<AtomicUsize> {
+        // A random start keeps producers from all beginning at the same queue.
         let new_counter = || Arc::new(AtomicUsize::new(random::below(1 << 16)));
         let counter = self
             .counters

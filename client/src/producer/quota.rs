@@ -4,9 +4,9 @@
 //! oldest send is retried alone. Each answer that is not a refusal allows one more send in flight, as in TCP's slow
 //! start, so the broker is not flooded with sends that it must refuse.
 //!
-//! A send is *ordered* if the caller has chosen the message queue, directly or by a key. It always goes through a wait
-//! queue, so that it keeps its place. An ordered send that starts while another is in flight carries `FLAG_FOLLOWS`,
-//! which tells the broker not to store it if the earlier send was refused.
+//! A send is *ordered* if the caller has chosen the message queue, directly or by a key. Such a send always goes
+//! through a wait queue, to keep its place. If it starts while another is in flight, it carries `FLAG_FOLLOWS`, which
+//! tells the broker not to store it if the earlier send was refused.
 
 use std::time::Duration;
 

@@ -149,7 +149,7 @@ impl QuotaWaiter<'_> {
         // A window of 0 admits one send once none is in flight.
         let is_window_full = wait_queue.in_flight >= throttle.window.max(1);
         if has_older_waiter || is_window_full {
-            // Another send will wake this one, so only the time limit needs a timer.
+            // Another send will wake this one, so only `give_up_at` needs a timer.
             return Ok(Some(give_up_at));
         }
         Ok((now < throttle.until).then(|| throttle.until.min(give_up_at)))

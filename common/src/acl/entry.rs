@@ -132,7 +132,7 @@ impl ResourcePattern {
 /// Whether a resource can have this name. An entry with an invalid name would never match.
 pub(super) fn is_valid_resource_name(kind: ResourceKind, name: &str) -> bool {
     match kind {
-        // The check for groups allows the same characters as that for topics, and longer names.
+        // `check_group` serves for topics too: it allows the same characters, and longer names.
         ResourceKind::Topic | ResourceKind::Group | ResourceKind::Namespace => {
             name::check_group(name).is_ok()
         }

@@ -280,12 +280,12 @@ impl AccessControl {
             .collect();
         names.sort();
         (!names.is_empty()).then(|| {
-        format!(
-            "anyone can sign as {}, because the secrets of the example plain_acl.yml are published: set secrets of \
-             your own",
-            names.join(" and ")
-        )
-    })
+            format!(
+                "anyone can sign as {}, because the secrets of the example plain_acl.yml are published: set secrets of \
+                 your own",
+                names.join(" and ")
+            )
+        })
     }
 
     /// Replaces the users that no request can change. Each overrides an account with the same name.

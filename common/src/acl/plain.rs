@@ -98,7 +98,7 @@ fn policy_entry(pattern: ResourcePattern, permission: Permission) -> Entry {
     }
 }
 
-/// Asks whether `PUB` or `SUB` allows `permission`, and not the reverse, so that `ANY` gives both Pub and Sub.
+/// The actions that satisfy `permission`. For `ANY`, these are both Pub and Sub.
 pub(super) fn actions_of(permission: Permission) -> Actions {
     let mut actions = Actions::NONE;
     if Permission::PUB.allows(permission) {

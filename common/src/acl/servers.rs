@@ -34,9 +34,9 @@ pub(super) fn read_server_accounts(users_file: &Path) -> Result<Users, AclFileEr
         user.username = entry.key.to_owned();
         user.password = Some(entry.value.to_owned());
         user.user_type = Some("Super".to_owned());
-        let by_super_user = true;
+        let by_super = true;
         users
-            .create(&user, by_super_user)
+            .create(&user, by_super)
             .map_err(|error| invalid(&error))?;
     }
     Ok(users)

@@ -402,7 +402,7 @@ impl Users {
                 content.push('\n');
             }
         }
-        // With an empty key, the signature serves as a plain hash.
+        // An HMAC with an empty key serves as a plain hash.
         let hash = SigningKey::new("").prove(content.as_bytes());
         hash.map(|byte| format!("{byte:02x}")).concat()
     }
@@ -424,7 +424,7 @@ impl ToJson for UsersJson<'_> {
 
 impl CatalogOrigin {
     /// The origin for a handwritten file that names no catalog version. The file counts as edited, but its passwords
-    /// are not copied to the catalog: revision 0 makes it older than every user there.
+    /// are not copied to the catalog: revision 0 makes the file older than every user there.
     fn with_unknown_revision(mut self) -> Self {
         self.version.revision = 0;
         self

@@ -53,7 +53,7 @@ struct State {
 }
 
 impl State {
-    /// Returns a copy of `values` in which `overlay` replaces the current overlay, and the new content of `overlaid`.
+    /// Returns a copy of `values` with `overlay` in place of the current overlay. Also returns the new `overlaid` map.
     fn replace_overlay<T: Section>(
         &self,
         values: &T,
@@ -300,7 +300,7 @@ impl<T: Section> Config<T> {
             let key = find_key::<T>(entry.key)
                 .ok_or_else(|| UpdateError::Unknown(entry.key.to_owned()))?;
             if !key.mutable {
-                // Accept an ignored key if the entry leaves its value as it is.
+                // Accept an ignored key if the entry does not change its value.
                 let mut candidate = T::clone(&old);
                 if key.ignored.is_some()
                     && candidate

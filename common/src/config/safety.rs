@@ -82,7 +82,7 @@ pub(super) fn rejection_reason(key: &str, value: &str) -> Option<String> {
             "{embedded_key} at the beginning of a line of its own"
         ));
     }
-    // The rules below take precedence, because they are more specific.
+    // `security_reason` is the fallback, because the rules below are more specific.
     let security_reason = security::rejection_reason(key, value).map(str::to_owned);
     let value = value.replace(' ', "");
     if value.is_empty() {

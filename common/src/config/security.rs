@@ -137,7 +137,7 @@ pub(super) fn mask_if_secret(key: &str, value: &str) -> String {
     }
 }
 
-/// The forms of `word` without one of the `AFFIXES`.
+/// Strips each matching affix from `word`: `enableacl` gives `acl`.
 fn stems(word: &str) -> impl Iterator<Item = &str> {
     AFFIXES.iter().filter_map(|affix| {
         word.strip_prefix(affix)

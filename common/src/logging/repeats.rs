@@ -124,7 +124,8 @@ impl Drop for FinalCounts {
 }
 
 fn is_deduplicated(metadata: &Metadata<'_>) -> bool {
-    if metadata.target() == module_path!() || metadata.target().contains("audit") {
+    let is_repeat_count = metadata.target() == module_path!();
+    if is_repeat_count || metadata.target().contains("audit") {
         return false;
     }
     let has_field = |name| metadata.fields().field(name).is_some();

@@ -60,7 +60,7 @@ const PARAMETER_FUNCTIONS: [(&str, usize, bool); 3] = [
     ("parameter_f64", 3, true),
 ];
 
-/// Values of the level argument of the host function `log`.
+/// Levels for the host function `log`. 0 is ERROR, and 3 is DEBUG.
 pub(crate) const WARN: i32 = 1;
 pub(crate) const INFO: i32 = 2;
 /// A special `log` level with which a filter passes its panic message. If the filter then traps, the host reports that

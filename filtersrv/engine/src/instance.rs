@@ -178,7 +178,7 @@ impl<'i> Batch<'i> {
     pub(crate) fn run_with_retry(&mut self, message: &MessageView<Bytes>) -> Result<bool, Failure> {
         let verdict = self.run(message);
         let host = self.instance.store.data();
-        // Only the engine's limit scales with the body bytes read. The limit of `batch_within` does not.
+        // The engine's limit scales, and that of `batch_within` does not.
         let uses_engine_limit = host.time_limit_scales;
         if !(uses_engine_limit && matches!(verdict, Err(Failure::TimedOut(_)))) {
             return verdict;

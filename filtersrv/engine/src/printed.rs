@@ -13,7 +13,7 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    /// If the filter traps after a line of the level `PANIC_TEXT`, the host reports that line as the cause.
+    /// The log level of a printed line. The host reports a `PANIC_TEXT` line as the cause of a later trap.
     pub(crate) fn level_of(self, line: &[u8]) -> i32 {
         match self {
             Self::Stdout => abi::INFO,

@@ -120,8 +120,8 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// A limit of 10 ms that began at a CPU time of 100 ms. The tests then pass the wall-clock time since that
-    /// beginning, and the thread's CPU time.
+    /// A limit of 10 ms that began at a CPU time of 100 ms. The tests call `remaining_ticks` with the wall-clock time
+    /// since then, and the thread's CPU time.
     fn limit() -> TimeLimit {
         TimeLimit {
             limit: ms(10),

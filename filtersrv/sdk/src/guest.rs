@@ -52,7 +52,7 @@ pub fn report_panics() {
     {
         extern crate std;
         static HOOK: std::sync::Once = std::sync::Once::new();
-        // If a filter traps after a line of this level, the server gives the line as the reason.
+        // A special level of `log`: if the filter then traps, the server reports the text as the reason.
         const PANIC_TEXT: i32 = -1;
         HOOK.call_once(|| {
             std::panic::set_hook(alloc::boxed::Box::new(|panic| {

@@ -124,7 +124,7 @@ impl Error {
         }
     }
 
-    /// The error as a fixed text. That needs no formatting code, which would make every module larger.
+    /// The error as a fixed text, because formatting code would make every module larger.
     fn summary(self) -> &'static str {
         match self {
             Self::Absent => "no such property or parameter",
@@ -280,7 +280,8 @@ impl Message {
 
     /// Bytes of the body, decompressed.
     pub fn body_len(&self) -> Result<usize, Error> {
-        self.number(8).map(|length| length as usize)
+        let selector = 8;
+        self.number(selector).map(|length| length as usize)
     }
 
     /// The whole decompressed body. [`Message::read_body`] returns a part of it.

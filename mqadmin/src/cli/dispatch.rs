@@ -113,11 +113,14 @@ pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
     };
     let Some(verb) = find(first, second).or_else(|| find(second, first)) else {
         // In `groups lst`, the second word is probably a mistyped verb, not an argument of the flat command `groups`.
-        // So after a noun, accept a flat command only if its name is made of both words, which leaves the same `words`.
+        // So after a noun, accept a flat command only if its name is made of both words.
         let looks_like_verb = Noun::named(first).is_some() && !second.starts_with('-');
-        return flat.filter(|flat| !looks_like_verb || flat.words == words);
+        return flat.filter(|flat| {
+            let has_two_word_name = flat.words == words;
+            !looks_like_verb || has_two_word_name
+        });
     };
-    // There is a choice only if the line also reads as a flat command, with another result.
+    // The line is ambiguous only if, read as a flat command, it gives another command or other arguments.
     let Some(flat) = flat.filter(|flat| flat.spec.name != verb.spec.name || flat.words != words)
     else {
         return Some(verb);
@@ -126,9 +129,9 @@ pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
     if flat.check_syntax().is_ok() {
         return Some(flat);
     }
-    // The verb wins if it accepts the line. Otherwise the choice only decides whose error the user sees. A positional
-    // argument, as in `topic create Orders`, suggests that the verb was meant. So does the verb's exact spelling,
-    // unless the verb lacks an option that was typed.
+    // The verb wins if it accepts the line. If neither does, the choice only decides whose error the user sees. A
+    // positional argument, as in `topic create Orders`, suggests that the verb was meant. So does the verb's exact
+    // spelling, unless the verb lacks an option that was typed.
     let is_exact = verb
         .spec
         .name

@@ -128,12 +128,12 @@ fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style:
     let line = normalise(&parser, &[leading, call.words].concat());
     let matches = parse(parser, &line).map_err(|failure| help::with_tip(&call.name, failure))?;
     let common = common_args(spec, &matches)?;
-    let form = common.output_format();
+    let format = common.output_format();
     let json_on_one_line = false;
     // `mqadmin console` never uses plain mode, because its web pages must not depend on whether it was started from a
     // terminal.
     let is_for_person =
-        form == OutputFormat::Text && std::io::stdout().is_terminal() && spec.name != "console";
+        format == OutputFormat::Text && std::io::stdout().is_terminal() && spec.name != "console";
     dialect::set_plain(is_for_person && !is_rocketmq_style);
     let mut precheck_report = Report::default();
     if let Some(effect) = spec
@@ -145,7 +145,7 @@ fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style:
         }
         // A command that would delete something absent succeeds, with nothing to confirm or run.
         if precheck_report.has_found_nothing() {
-            print(&precheck_report.to_string_in(form, json_on_one_line))?;
+            print(&precheck_report.to_string_in(format, json_on_one_line))?;
             return Ok(precheck_report);
         }
         for warning in precheck_report
@@ -161,7 +161,7 @@ fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style:
         warn(&format!("mqadmin {}: warning: {warning}", call.name));
     }
     let report = execute(call, common, &line, &matches, with_dry_run_plan)?;
-    print(&report.to_string_in(form, json_on_one_line))?;
+    print(&report.to_string_in(format, json_on_one_line))?;
     // The precheck's warnings were printed above.
     Ok(report.without_warnings(precheck_report.warnings()))
 }

@@ -12,6 +12,7 @@ use minimq_client::internal::builder_inside_server;
 use minimq_client::{Admin, Client, Credentials, Error};
 use minimq_protocol::body::ClusterInfo;
 use minimq_protocol::code::response;
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::internal::catalog::sets::CatalogMembership;
 
 use super::credentials;
@@ -32,12 +33,12 @@ pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) form: OutputFormat,
     pub(crate) dry_run: bool,
-    /// Whether a command line that we suggest to the user needs a saved context. True if this client has an account or
-    /// a saved context, because `-n` supplies only addresses.
+    /// Whether this client uses an account or a saved context. A command line that we suggest to the user then needs a
+    /// saved context, because `-n` supplies only addresses.
     pub(crate) needs_context: bool,
     /// The topics that a dry run would have resized. `admin` records the other changes of a dry run.
     pub(crate) planned_resizes: Rc<RefCell<Vec<String>>>,
-    /// Records the unreached sets.
+    /// Collects the unreached sets and the warnings.
     pub(crate) reach: Rc<Reach>,
     pub(crate) common: Rc<CommonArgs>,
     /// The brokers by cluster, as fetched just before the command. Only the command's first lookup uses this copy, so
@@ -279,7 +280,7 @@ impl Context {
     /// The addresses of all registered masters. A set without a master is not recorded as unreached.
     pub(crate) async fn master_addrs(&self) -> Result<Vec<String>, Failure> {
         let brokers = self.list_brokers(None).await?.into_iter();
-        let masters = brokers.filter(|broker| broker.id == 0);
+        let masters = brokers.filter(|broker| broker.id == MASTER_ID);
         Ok(masters.map(|broker| broker.addr).collect())
     }
 
@@ -318,7 +319,7 @@ impl Context {
         let info = self.topology().await?.info;
         let mut brokers = brokers_in(&info, cluster)?;
         self.reach.record_unavailable_sets(&info, cluster, needs);
-        brokers.retain(|broker| needs == Needs::AnyMember || broker.id == 0);
+        brokers.retain(|broker| needs == Needs::AnyMember || broker.id == MASTER_ID);
         Ok(brokers)
     }
 

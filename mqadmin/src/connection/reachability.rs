@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::body::ClusterInfo;
+use minimq_protocol::internal::MASTER_ID;
 
 use crate::failure::Failure;
 
@@ -68,7 +69,7 @@ impl Reach {
                 .values()
                 .map(|addr| (addr.clone(), name.clone()));
             self.set_by_address.borrow_mut().extend(addrs);
-            let has_master = set.broker_addrs.contains_key(&0);
+            let has_master = set.broker_addrs.contains_key(&MASTER_ID);
             if needs == Needs::Master && !has_master {
                 self.record_unreached(
                     name,

@@ -20,8 +20,6 @@ use crate::output::text::{self, quoted};
 use crate::queries::progress::group_stats;
 
 const MAX_LISTED_GROUPS: usize = 10;
-/// The special reset time that means the end of the queues.
-const AFTER_LAST_MESSAGE: i64 = -1;
 
 impl Action {
     fn has_required_fields(&self, fields: &Fields) -> bool {
@@ -209,7 +207,7 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
             })
         }
         Kind::Skip => {
-            let skipped = reset_effect(site, group, topic, AFTER_LAST_MESSAGE)
+            let skipped = reset_effect(site, group, topic, times::LATEST)
                 .await?
                 .skipped;
             Ok(html! {
@@ -264,7 +262,7 @@ struct ResetEffect {
     skipped: i64,
 }
 
-/// Compares a group's offsets with the offsets at `time`, which is in ms since 1970, or `AFTER_LAST_MESSAGE`.
+/// Compares a group's offsets with the offsets at `time`, which is in ms since 1970, or `times::LATEST`.
 async fn reset_effect(
     site: &Site,
     group: &str,
@@ -278,7 +276,7 @@ async fn reset_effect(
         .cx
         .map_concurrently(&queues, |(queue, offsets)| async move {
             match time {
-                AFTER_LAST_MESSAGE => Ok(offsets.broker_offset),
+                times::LATEST => Ok(offsets.broker_offset),
                 _ => admin.search_offset(queue, time).await,
             }
         })

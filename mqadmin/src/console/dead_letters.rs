@@ -137,8 +137,8 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
             &[&[("group", group)], &filter_params[..], &[extra_param]].concat(),
         )
     };
-    // The bulk buttons select letters up to `now`, unless the user has entered an end time. That time is in
-    // `filter_params` already, so this parameter is then empty, and `page_url` omits it.
+    // The bulk buttons select letters up to `now`. If the user has entered an end time, `filter_params` has it, and
+    // this parameter is left empty so that `page_url` omits it.
     let bulk_end_param = (
         "end",
         if fields.get("end").is_empty() {

@@ -255,7 +255,7 @@ fn lag_tiles(lag: &Lag, all_sets_answered: bool) -> Markup {
     }
 }
 
-/// Most read errors become notices, so that the rest of the page is still shown.
+/// Most failed queries become notices, so that the rest of the page is still shown.
 pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     let cx = &site.cx;
     let group = fields.required("name")?;

@@ -26,6 +26,7 @@ pub(super) struct MessageRow {
 
 pub(super) fn link(message: &Delivery) -> String {
     let (queue, record) = (message.queue(), message.record());
+    // A message that was looked up, not pulled, has no broker name.
     if queue.broker_name.is_empty() {
         let id = message.offset_id();
         return page_url("/message", &[("topic", record.topic()), ("id", &id)]);

@@ -1,10 +1,10 @@
 //! Takes a snapshot of the stats of all brokers and the lag of all consumer groups. The web console takes one for its
-//! home page, and periodically for its plots. Each snapshot also updates the *roster*, the list of the servers that the
-//! console has seen.
+//! home page, and periodically for its plots. Each snapshot also updates the roster.
 
-use minimq_protocol::internal::MASTER_ID;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+
+use minimq_protocol::internal::MASTER_ID;
 
 use super::roster::Roster;
 use crate::connection::context::{self, BrokerAddress, Context};
@@ -105,7 +105,7 @@ pub(super) async fn update_roster(
     Ok(addresses)
 }
 
-/// Asking the masters that have just failed to answer would only delay the page.
+/// Omits the masters that have just failed to answer, because asking them again would only delay the page.
 fn reachable_masters(brokers: &[BrokerState]) -> Vec<String> {
     brokers
         .iter()

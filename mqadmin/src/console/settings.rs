@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use maud::{Markup, html};
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::{name, perm};
 
 use super::forms::{Action, CLUSTER, Change, DELETE_OFFSETS, Field, MAX_QUEUES, button};
@@ -123,8 +124,7 @@ impl Change {
                 "{noun} {name} belongs to the brokers; the console changes only your own {noun}s"
             )));
         }
-        let is_master = |address: &BrokerAddress| address.id == 0;
-        addresses.retain(is_master);
+        addresses.retain(|address| address.id == MASTER_ID);
         let answers = cx.map_concurrently(&addresses, async |address| {
             Ok::<_, Failure>(if noun == "topic" {
                 let topic = cx.admin.topic_config(&address.addr, name).await?;

@@ -21,7 +21,6 @@ const FIRST_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) struct Site {
     pub(super) cx: Context,
     pub(super) samples: RefCell<Samples>,
-    /// The servers seen so far, by which missing ones are noticed.
     pub(super) roster: RefCell<Roster>,
     pub(super) diagnoses: DiagnosisCache,
     /// The one-time tokens of the forms.

@@ -15,7 +15,7 @@ use crate::failure::wording::USERS_OFF;
 use crate::queries::answers::is_unsupported_request;
 use crate::queries::settings::policy_type;
 
-/// Omits the password, which RocketMQ brokers include in their answer.
+/// A user without the password, which RocketMQ brokers include in their answer.
 #[derive(PartialEq, Eq)]
 struct User {
     name: String,

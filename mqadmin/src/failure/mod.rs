@@ -102,7 +102,7 @@ impl Failure {
         }
     }
 
-    /// Whether the name servers know no such topic or group. They give the same answer for one whose brokers are down.
+    /// Whether the name servers know no such topic or group. They also answer so if all of its brokers are down.
     pub(crate) fn is_missing_route(&self) -> bool {
         let error = match self {
             Self::Client(Error::SendFailed { source, .. }) => &**source,

@@ -54,9 +54,9 @@ impl<'r> Reset<'r> {
             force,
             for_cpp,
         } = self;
-        // Prepare the command that is suggested if a set is not reached. `SET` stands for that set, so that the other
-        // sets are not reset again. The command has the current time instead of `LATEST`, because `LATEST` would also
-        // skip the messages that arrive before the user runs it.
+        // Prepare the command to suggest if a set is not reached. `SET` is a placeholder for that set, so that the
+        // other sets are not reset again. The command has the current time instead of `LATEST`, which would also skip
+        // the messages that arrive before the user runs the command.
         let time = if timestamp == times::LATEST {
             text::now_ms()
         } else {

@@ -27,8 +27,8 @@ pub(crate) fn parse_order_config(order_config: &str) -> impl Iterator<Item = (&s
     })
 }
 
-/// Returns the configuration with new queue counts. Existing entries keep their order, because it decides which queue a
-/// key maps to.
+/// Returns the configuration with new queue counts. Existing entries keep their positions, which decide the queue that
+/// a message key maps to.
 pub(crate) fn with_queues(
     order_config: &str,
     mut write_queues: WriteQueues<'_>,

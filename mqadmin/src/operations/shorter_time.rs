@@ -25,7 +25,7 @@ pub(crate) async fn current_hours_if_shortened(
     topic: &FullTopic,
     new_hours: i64,
 ) -> Result<Option<i64>, Error> {
-    // A `reserve.time` of 0 or -1 means the broker's default.
+    // A `new_hours` of 0 or -1 means the broker's default, and counts as shorter than any time of the topic's own.
     if let Some(before) = reserve_hours(topic).filter(|before| new_hours.max(0) < *before) {
         return Ok(Some(before));
     }

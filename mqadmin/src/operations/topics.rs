@@ -41,7 +41,7 @@ pub(crate) struct TopicUpdate<'u> {
     pub(crate) caller: Caller,
     #[arg(skip)]
     pub(crate) name: &'u str,
-    /// With `order` off, also removes the order configuration, which RocketMQ's `mqadmin` leaves.
+    /// Whether turning `order` off also removes the order configuration. RocketMQ's `mqadmin` keeps it.
     #[arg(skip)]
     pub(crate) removes_order_config: bool,
     /// Queues to read from [default: 8]

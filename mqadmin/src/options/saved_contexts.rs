@@ -1,4 +1,4 @@
-//! Each saved context is a JSON file in the user's configuration folder. Only that user can read the file.
+//! Stores each saved context as a JSON file in the user's configuration folder. Only that user can read the file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, OpenOptions};

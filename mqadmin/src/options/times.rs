@@ -11,7 +11,7 @@ use crate::output::time_zone::zone;
 pub(crate) const LATEST: i64 = -1;
 
 /// Numbers that are refused as times. As milliseconds they would lie in early 1970, so the user has probably typed
-/// seconds, or a date such as 20261228. The range starts at the date 1970-01-01.
+/// seconds, or a date such as 20261228. The lower bound is 1970-01-01, written as such a date.
 const NOT_MILLISECONDS: std::ops::Range<i64> = 19_700_101..10_000_000_000;
 
 #[derive(Clone)]

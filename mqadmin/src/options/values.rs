@@ -164,7 +164,7 @@ pub(crate) fn variant<T: ValueEnum + Copy>(text: &str) -> Result<T, WrongValue> 
     T::from_str(text, ignore_case).or_else(|_| choice(text, &choices))
 }
 
-/// `is_lacking` says that `option` was given without the option `needed`.
+/// Fails if `is_lacking`, which means that `option` was given without the option `needed`.
 pub(crate) fn refuse_without(is_lacking: bool, option: &str, needed: &str) -> Result<(), Failure> {
     if is_lacking {
         return Err(Failure::Usage(format!(

@@ -168,8 +168,8 @@ impl Report {
     /// Records whether a deleting command found nothing to delete. This matters in the *precheck*, the dry run before
     /// the user is asked to confirm. If the precheck finds nothing and has no failures, `mqadmin` ends without asking
     /// or running the command.
-    pub(crate) fn found_nothing(mut self, is_absent: bool) -> Self {
-        self.found_nothing = is_absent;
+    pub(crate) fn found_nothing(mut self, found_nothing: bool) -> Self {
+        self.found_nothing = found_nothing;
         self
     }
 

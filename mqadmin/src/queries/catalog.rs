@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use minimq_client::internal::{CatalogClient, catalog_client};
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::internal::catalog::content::Content;
 use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::internal::catalog::map::Read;
@@ -51,7 +52,7 @@ pub(crate) async fn set_statuses(cx: &Context, cluster: &str) -> Result<Vec<SetS
     // Unlike `cluster_info`, this call also names the sets that have recently lost their last broker.
     let (info, _) = cx.admin.cluster_info_with_catalogs().await?;
     let mut masters = brokers_in(&info, Some(cluster))?;
-    masters.retain(|broker| broker.id == 0);
+    masters.retain(|broker| broker.id == MASTER_ID);
     let answers = cx.map_concurrently(&masters, async |master| {
         let report = cx.admin.catalog_standing(&master.addr).await;
         (

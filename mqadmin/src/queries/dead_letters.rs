@@ -8,8 +8,8 @@ use clap::Args;
 use indicatif::ProgressBar;
 use minimq_client::{Delivery, Error, MessageQueue};
 use minimq_protocol::body::FullGroup;
-use minimq_protocol::name;
 use minimq_protocol::properties::name as property;
+use minimq_protocol::{name, subscription};
 
 use super::answers::is_unsupported_request;
 use super::by_name::find;
@@ -22,7 +22,6 @@ use crate::output::{terminal, text};
 
 pub(crate) const MAX_LISTED_LETTERS: usize = 100_000;
 const PULL_BATCH_SIZE: i32 = 32;
-const ALL_TAGS: &str = "*";
 
 /// Which dead letters are meant. All conditions must hold.
 #[derive(Args)]
@@ -103,7 +102,7 @@ impl DeadLetterQueue {
         while let Some(offset) = first_unhandled_from(next) {
             let pulled = cx
                 .admin
-                .pull(&self.queue, ALL_TAGS, offset, PULL_BATCH_SIZE)
+                .pull(&self.queue, subscription::ALL, offset, PULL_BATCH_SIZE)
                 .await?;
             for message in pulled.messages {
                 // A pull also returns the handled letters between two ranges. Skip them.

@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use clap::Args;
 use minimq_protocol::body::{FullGroup, FullTopic, MessageQueue};
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::perm;
 
 use super::cluster::{ClusterState, Node};
@@ -200,7 +201,7 @@ pub(crate) async fn diagnose_cluster(
             catalog::examine(cx, view, &state, &mut found).await;
         }
     }
-    let masters = Vec::from_iter(responding.iter().filter(|address| address.id == 0));
+    let masters = Vec::from_iter(responding.iter().filter(|address| address.id == MASTER_ID));
     let masters = cx
         .map_concurrently(&masters, |address| Master::read(cx, address))
         .await;

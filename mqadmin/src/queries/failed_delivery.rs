@@ -32,7 +32,7 @@ pub(crate) async fn failure_outcome(
     }
     let (id, record) = (message.id(), message.record());
     // The `storing_order` of the newest copy in `topic` that was stored after the message. All groups share the delay
-    // and timer topics, so in those, `destination` selects the copies bound for this group's retry topic.
+    // and timer topics. There, `destination` is this group's retry topic, and only copies bound for it count.
     let newest_in = async |topic: &str, destination: Option<&str>| {
         // An error counts as no copies, since the topic may not exist: most groups have no dead-letter topic.
         let copies = cx

@@ -46,8 +46,8 @@ pub(crate) struct GroupLag {
     pub(super) masters_with_members: Vec<String>,
     pub(crate) topics: BTreeMap<String, Lag>,
     pub(crate) total: Lag,
-    /// How long the group has been inactive at all masters.
-    unseen_for: Option<Duration>,
+    /// The shortest idle time that any master reports for any of the group's topics.
+    min_idle_time: Option<Duration>,
 }
 
 impl GroupLag {
@@ -62,7 +62,7 @@ impl GroupLag {
     /// The time since the group last had a member, consumed a message, or had its offsets moved. `None` if it has
     /// members, or if the masters' release does not report this time.
     pub(crate) fn idle_time(&self) -> Option<Duration> {
-        self.unseen_for.filter(|_| self.members.is_empty())
+        self.min_idle_time.filter(|_| self.members.is_empty())
     }
 
     pub(crate) fn is_late(&self, limit: Duration) -> bool {
@@ -82,10 +82,10 @@ impl GroupLag {
         self.is_paused |= report.is_paused;
         self.members.extend(report.members);
         for (topic, topic_report) in report.topics {
-            let unseen_for = topic_report
+            let idle_time = topic_report
                 .idle_ms
                 .map(|ms| Duration::from_millis(ms.unsigned_abs()));
-            self.unseen_for = self.unseen_for.into_iter().chain(unseen_for).min();
+            self.min_idle_time = self.min_idle_time.into_iter().chain(idle_time).min();
             self.total.add(&topic_report);
             self.topics.entry(topic).or_default().add(&topic_report);
         }

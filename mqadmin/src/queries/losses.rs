@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
-use minimq_protocol::internal::LOST_MESSAGES;
+use minimq_protocol::internal::{LOST_MESSAGES, MASTER_ID};
 
 use crate::connection::context::Context;
 use crate::output::text;
@@ -35,8 +35,7 @@ pub(crate) fn parse_losses(broker: &str, entries: &BTreeMap<String, String>) -> 
 /// A group's losses at all masters. Masters that do not answer are skipped.
 pub(crate) async fn fetch_for_group(cx: &Context, group: &str, cluster: Option<&str>) -> Vec<Loss> {
     let mut masters = cx.list_brokers(cluster).await.unwrap_or_default();
-    let master_id = 0;
-    masters.retain(|broker| broker.id == master_id);
+    masters.retain(|broker| broker.id == MASTER_ID);
     let request = Command::request(request::GET_CONSUME_STATS).with_ext("consumerGroup", group);
     let answers = cx.map_concurrently(&masters, async |master| {
         let answer = cx.admin.raw(&master.addr, request.clone()).await.ok()?;

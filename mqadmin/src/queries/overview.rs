@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::body::FilterServerStats;
+use minimq_protocol::internal::MASTER_ID;
 use serde_json::Value;
 
 use super::brokers::{first_rate, number};
@@ -99,7 +100,7 @@ impl BrokerState {
 
     pub(crate) fn role(&self) -> String {
         match self.address.id {
-            0 => "master".to_owned(),
+            MASTER_ID => "master".to_owned(),
             id => format!("slave {id}"),
         }
     }
@@ -133,14 +134,14 @@ pub(crate) async fn broker_states(cx: &Context) -> Result<Vec<BrokerState>, Fail
 }
 
 /// Reads the brokers' states, and computes each slave's lag. `addresses` must be grouped by broker name, with the
-/// master (id 0) first.
+/// master first.
 pub(crate) async fn states_of(cx: &Context, addresses: Vec<BrokerAddress>) -> Vec<BrokerState> {
     let mut brokers = cx
         .map_concurrently(&addresses, |address| BrokerState::read(cx, address))
         .await;
     for set in brokers.chunk_by_mut(|a, b| a.address.broker_name == b.address.broker_name) {
         if let [master, slaves @ ..] = set
-            && master.address.id == 0
+            && master.address.id == MASTER_ID
         {
             for slave in slaves {
                 slave.set_replication_lag(master.log_end());

@@ -3,6 +3,7 @@
 
 use minimq_client::Error;
 use minimq_protocol::body::QuotaUsage;
+use minimq_protocol::internal::MASTER_ID;
 
 use super::answers::is_unsupported_request;
 use crate::connection::context::{BrokerAddress, Context};
@@ -72,7 +73,7 @@ pub(crate) async fn quotas_at(
         all.extend(quotas.into_iter().map(|usage| Quota {
             addr: addr.to_owned(),
             broker: broker.map_or(addr, |broker| &broker.broker_name).to_owned(),
-            is_at_slave: broker.is_some_and(|broker| broker.id != 0),
+            is_at_slave: broker.is_some_and(|broker| broker.id != MASTER_ID),
             usage,
         }));
     }

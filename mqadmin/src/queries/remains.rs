@@ -16,8 +16,8 @@ pub(crate) fn summary(items: &[RemainingMessages]) -> String {
         let until = item
             .ends_ms
             .map(|ms| format!(" (until {})", text::time_or_na(ms)));
-        // A count is unknown if the messages are out of the broker's reach: in a previous data folder ("store") of the
-        // set, or in the archive.
+        // A count is unknown if the messages are out of the broker's reach: in an earlier store of the set, or in the
+        // archive.
         let count = match item.is_count_unknown {
             true if item.kind == RemainsKind::Lag => "an unknown number (the set has come back with an empty store, \
                 and its earlier one may have messages)".to_owned(),

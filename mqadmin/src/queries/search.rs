@@ -73,8 +73,8 @@ impl RemainingRange {
     }
 }
 
-/// Formats a cursor, such as `broker-a:120.0.7,broker-b:9`: each broker has one number per queue, in the order of queue
-/// ids. The search continues below that offset.
+/// Formats a cursor, such as `broker-a:120.0.7,broker-b:9`: each broker has one offset per queue, in the order of queue
+/// ids. The search continues below that offset. The word `end` stands for `UNKNOWN_END`.
 fn format_cursor(queues: &[MessageQueue], ranges: &[RemainingRange]) -> String {
     let mut brokers: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let pairs = queues.iter().zip(ranges);
@@ -130,8 +130,7 @@ impl Search<'_> {
                  back, or search anew"
             )));
         }
-        // Without a cursor, each queue is searched from its end. A queue that a cursor omits is finished, so its end is
-        // 0.
+        // Without a cursor, each queue is searched from its end. A queue that a cursor omits is finished: it ends at 0.
         let end_of = |queue: &MessageQueue| match cursor.get(&*queue.broker_name) {
             None if cursor.is_empty() => UNKNOWN_END,
             None => 0,
@@ -265,8 +264,8 @@ impl Search<'_> {
     }
 }
 
-/// The newest unread chunk of each unfinished queue, with the queue's index. Together the chunks have at most `allowed`
-/// messages.
+/// The newest unread chunk of each unfinished queue, as `(queue index, (from, to))`. Together the chunks have at most
+/// `allowed` messages.
 fn next_chunks(ranges: &[RemainingRange], size: i64, mut allowed: i64) -> Vec<(usize, (i64, i64))> {
     let unfinished = || {
         let all = ranges.iter().enumerate();

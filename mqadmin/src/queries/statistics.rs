@@ -2,6 +2,7 @@
 
 use minimq_client::Error;
 use minimq_protocol::body::BrokerStatsData;
+use minimq_protocol::internal::MASTER_ID;
 
 use crate::connection::context::Context;
 
@@ -55,7 +56,7 @@ pub(crate) async fn masters_of(cx: &Context, topic: &str) -> Result<Vec<String>,
     let route = cx.admin.topic_route(topic).await?;
     let brokers = route.data.broker_datas.iter();
     Ok(brokers
-        .filter_map(|broker| broker.broker_addrs.get(&0).cloned())
+        .filter_map(|broker| broker.broker_addrs.get(&MASTER_ID).cloned())
         .collect())
 }
 

@@ -1,6 +1,7 @@
-//! Lists a topic's timed messages.
+//! Lists a topic's timed messages that still wait for their delivery time.
 
 use minimq_protocol::body::WaitingMessage;
+use minimq_protocol::internal::MASTER_ID;
 
 use crate::connection::context::Context;
 use crate::failure::Failure;
@@ -14,12 +15,14 @@ pub(crate) async fn fetch_timed_messages(
     max: usize,
 ) -> Result<(Vec<WaitingMessage>, Vec<String>), Failure> {
     let brokers = cx.admin.topic_route(topic).await?.data.broker_datas.clone();
-    let answers = cx.map_concurrently(&brokers, async |broker| match broker.broker_addrs.get(&0) {
-        Some(addr) => Ok(cx.admin.waiting_messages_at(addr, topic, key, max).await?),
-        None => Err(Failure::Refused(format!(
-            "{} has no master, and only a master lists timed messages",
-            broker.broker_name
-        ))),
+    let answers = cx.map_concurrently(&brokers, async |broker| {
+        match broker.broker_addrs.get(&MASTER_ID) {
+            Some(addr) => Ok(cx.admin.waiting_messages_at(addr, topic, key, max).await?),
+            None => Err(Failure::Refused(format!(
+                "{} has no master, and only a master lists timed messages",
+                broker.broker_name
+            ))),
+        }
     });
     let (mut messages, mut failures) = (Vec::new(), Vec::new());
     for (broker, answer) in brokers.iter().zip(answers.await) {

@@ -121,7 +121,7 @@ fn is_named_in_error(arg: &Arg, error: &clap::Error) -> bool {
         })
 }
 
-/// The usage error for two conflicting options. It says that the option that declares the conflict has no effect.
+/// The usage error for two conflicting options. The option that declares the conflict is named as ineffective.
 fn conflict_failure(command: &Command, args_in_error: &[&Arg]) -> Option<Failure> {
     args_in_error
         .iter()

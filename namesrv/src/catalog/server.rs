@@ -179,13 +179,13 @@ impl CatalogServer {
     ) -> Result<Status, Refusal> {
         log.catch_up().await?;
         let mut lagging = query.sets;
-        let awaited = log.catalogs().borrow().version(cluster);
-        if let Some(version) = awaited {
-            let none_lags = |followers: &Followers| {
+        let current_version = log.catalogs().borrow().version(cluster);
+        if let Some(version) = current_version {
+            let have_all_applied = |followers: &Followers| {
                 lagging.retain(|set| !followers.has_applied(cluster, set, &version));
                 lagging.is_empty()
             };
-            long_poll(&self.followers, query.wait_ms, none_lags).await;
+            long_poll(&self.followers, query.wait_ms, have_all_applied).await;
         }
         let followers = self.followers.borrow().list(cluster);
         let catalogs = log.catalogs().borrow();

@@ -18,7 +18,7 @@ const MAX_INLINE_BYTES: usize = 64 << 10;
 /// Encodes one answer at a time, so that catalog reads use at most one CPU core and do not delay elections.
 #[derive(Debug)]
 pub(super) struct UpdateEncoder {
-    /// Whether this name server uses access control. Each answer tells the reader.
+    /// Whether this name server uses access control. Each answer includes this flag.
     checks_access: bool,
     /// The last full catalog encoded. When a cluster starts, all its masters request the same one.
     cache: Mutex<Option<CachedFullCatalog>>,

@@ -22,7 +22,7 @@ use super::{Consensus, Types};
 const TICK: Duration = Duration::from_millis(100);
 const TIMEOUT_WITH_LEADER: Duration = Duration::from_secs(3);
 /// A leader that has been silent for this long is probed, with a request that needs no disk I/O. Its heartbeats
-/// normally come every 750 ms.
+/// normally come every 750 ms, which is 1.5 times `heartbeat_interval`.
 const PROBE_AFTER: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The followers probe one after another, this far apart, so that one wins the election before the next starts.

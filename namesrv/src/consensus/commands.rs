@@ -16,8 +16,8 @@ use super::state::{BrokerSet, Change, Command, Member, Sets};
 const HANDOVER_TIMEOUT_MS: i64 = 10_000;
 
 impl Brokers {
-    /// The commands that the Raft leader should propose now. For each set, only the first of these that is due is
-    /// returned: new or changed members, a proposed in-sync set, or a new master.
+    /// The commands that the Raft leader should propose now. Each set gets at most one kind of change, in this order of
+    /// priority: new or changed members, a proposed in-sync set, a new master.
     ///
     /// `listening_since` is when this name server began to receive heartbeats. With `unclean`, a broker outside the
     /// in-sync set may be elected if no other can.
@@ -219,7 +219,7 @@ impl Brokers {
         let unknown = || NotElected::Unknown(name.to_owned());
         let set = sets.get(name).ok_or_else(unknown)?;
         let brokers = self.sets.get(name).ok_or_else(unknown)?;
-        let can_lead = |id: i64| {
+        let is_eligible = |id: i64| {
             let broker = brokers.get(&id);
             broker.is_some_and(|broker| {
                 broker.is_alive(now) && broker.heartbeat.electable && !broker.heartbeat.leaving
@@ -232,19 +232,17 @@ impl Brokers {
                 .is_some_and(|broker| broker.heartbeat.intact);
             never_had_master || is_intact && set.in_sync.contains(&id)
         };
-        let working_master = set
-            .master
-            .filter(|working_master| can_lead(*working_master));
+        let working_master = set.master.filter(|id| is_eligible(*id));
         match request.broker_id {
             Some(id) if working_master == Some(id) => return Err(NotElected::IsMaster(id)),
-            Some(id) if !can_lead(id) => return Err(NotElected::Unavailable(id)),
+            Some(id) if !is_eligible(id) => return Err(NotElected::Unavailable(id)),
             Some(id) if !has_all_messages(id) && !request.force => {
                 return Err(NotElected::LacksMessages(id));
             }
             Some(_) => {}
             None => {
                 let mut others = set.in_sync.iter().filter(|id| set.master != Some(**id));
-                if !others.any(|id| can_lead(*id) && has_all_messages(*id)) {
+                if !others.any(|id| is_eligible(*id) && has_all_messages(*id)) {
                     return Err(NotElected::NoCandidate);
                 }
             }
@@ -256,7 +254,7 @@ impl Brokers {
             let others = set
                 .in_sync
                 .iter()
-                .filter(|id| can_lead(**id) && has_all_messages(**id));
+                .filter(|id| is_eligible(**id) && has_all_messages(**id));
             // If the new master lacks messages, it forms the in-sync set alone.
             let others = others.filter(|_| has_all_messages(master)).copied();
             let heartbeats = brokers.iter().map(|(id, broker)| (*id, &broker.heartbeat));
@@ -379,8 +377,8 @@ impl Broker {
     /// The change to the in-sync set that this broker proposes. The broker must be the current master, and its proposal
     /// must be based on the current version.
     ///
-    /// Non-members are dropped from the proposal. A change is returned even if the rest equals the committed in-sync
-    /// set, because the master cannot propose again until the version advances.
+    /// Non-members are dropped from the proposal. A change is returned even if the remaining ids equal the committed
+    /// in-sync set, because the master cannot propose again until the version advances.
     fn in_sync_change(&self, id: i64, set: &BrokerSet) -> Option<Change> {
         let (version, proposed) = self.proposal.as_ref()?;
         let member = set.members.get(&id);

@@ -34,7 +34,7 @@ impl Consensus {
     }
 }
 
-/// The default is to do nothing.
+/// The steps of compaction that are due. By default there are none.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Compaction {
     pub(super) makes_snapshot: bool,

@@ -44,7 +44,7 @@ pub trait LogFile: Debug + Send + Sync {
     fn sync(&self) -> io::Result<()>;
 }
 
-/// The folder is locked until this value is dropped.
+/// A folder of the file system, which is locked until this value is dropped.
 #[derive(Debug)]
 pub(super) struct RealFolder {
     path: PathBuf,

@@ -17,7 +17,7 @@ use super::membership::ROUND_INTERVAL;
 use super::peers::ServerId;
 use super::{Consensus, Ending, ServerIdentity};
 
-/// The members of a group, by their ids in Raft.
+/// The members of a group, by Raft id.
 type Members = BTreeMap<u64, ServerIdentity>;
 
 impl Consensus {

@@ -40,7 +40,7 @@ const AFTER_STALL_MS: i64 = 2_000;
 /// How long a master may be *isolated*: cut off from its slaves although they reach this name server.
 const MAX_ISOLATION_MS: i64 = 3_000;
 
-/// Times are on this name server's clock, ms.
+/// What a member's heartbeats show about its health. Times are on this name server's clock, ms.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct MemberHealth {
     sample: HealthSample,

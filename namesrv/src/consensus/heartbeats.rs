@@ -231,7 +231,7 @@ impl Brokers {
             .get(&id)
             .is_some_and(|member| member.store != report.store_id);
         // A master's store may have been rolled back, for example to a disk snapshot from before its election. The
-        // broker must then wait for the next election, or it would lead the same epoch again with an old log.
+        // broker must then wait for the next election, or it would be master of that epoch again, with an old log.
         //
         // A rolled-back master and a newly elected one both report a `newest_epoch` below the set's epoch, but only the
         // rolled-back one has reported the set's epoch before. `has_lost_role` can tell them apart, because the
@@ -252,9 +252,9 @@ impl Brokers {
     pub(super) fn record_duplicate(&mut self, report: &ReportMemberRequest<'_>) -> bool {
         let set = self.sets.get_mut(report.broker_name);
         set.and_then(|brokers| brokers.get_mut(&report.broker_id))
-            .filter(|former| former.member.addr == report.broker_addr)
-            .is_some_and(|former| {
-                *former.duplicate.get_or_insert(DuplicateStore::Successor)
+            .filter(|recorded| recorded.member.addr == report.broker_addr)
+            .is_some_and(|recorded| {
+                *recorded.duplicate.get_or_insert(DuplicateStore::Successor)
                     == DuplicateStore::Successor
             })
     }
@@ -297,7 +297,7 @@ impl Brokers {
             broker.heartbeat.last_write_failure_ms = Some(now);
         }
         // The sender itself never qualifies: `can_write` is false after the failure just recorded.
-        let can_lead = |id: &i64| {
+        let can_take_over = |id: &i64| {
             brokers.get(id).is_some_and(|broker| {
                 let heartbeat = &broker.heartbeat;
                 let is_ready = heartbeat.intact
@@ -308,7 +308,7 @@ impl Brokers {
             })
         };
         (set.master, set.epoch) == (Some(report.broker_id), report.epoch)
-            && set.in_sync.iter().any(can_lead)
+            && set.in_sync.iter().any(can_take_over)
     }
 
     /// The epoch that `set` has reached: the committed one, or a higher one in which a member is already master or

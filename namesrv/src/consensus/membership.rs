@@ -434,7 +434,7 @@ impl Consensus {
 
     fn pending_commands(&self) -> Vec<Command> {
         let (now_ms, mut brokers) = (self.now_ms(), self.brokers.lock());
-        // `now_ms` counts from this name server's start, since which it has listened for heartbeats.
+        // `now_ms` counts from this name server's start, which is also when it began to receive heartbeats.
         let listening_since_ms = 0;
         self.state_machine.read(|sets| {
             brokers.news(

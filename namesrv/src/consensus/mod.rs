@@ -227,7 +227,7 @@ impl Consensus {
         self.state_machine.read(Clone::clone)
     }
 
-    /// Why this member has left the group by itself, if it has. It never resumes in this process: after a failed write,
+    /// Why this member has left the group by itself, if it has. This `Consensus` never resumes: after a failed write,
     /// for example, only a restart can determine what is on disk.
     pub(crate) fn ending(&self) -> Option<Ending> {
         self.ending.borrow().clone()

@@ -44,7 +44,7 @@ pub(super) const CONFIRMED_FIELD: &str = "confirmedIndex";
 
 const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The answer to `step::HELLO`, in which a name server describes itself.
+/// The answer to `step::HELLO`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Hello {
     pub(super) server: ServerIdentity,
@@ -78,6 +78,7 @@ pub(super) struct Hello {
 }
 
 impl Hello {
+    /// The Raft id of the sender, which is in `slot`.
     pub(super) fn member(&self, slot: ServerId) -> u64 {
         self.member.unwrap_or(slot.0)
     }

@@ -28,7 +28,7 @@ const WITH_FSYNC: bool = true;
 const WITHOUT_FSYNC: bool = false;
 
 /// An AppendEntries request takes no further entry once it is this large, because the follower must store it within
-/// openraft's timeout of 375 ms.
+/// openraft's timeout of 375 ms, which is 3/4 of `heartbeat_interval`.
 const FULL_APPEND_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Debug)]

@@ -19,7 +19,7 @@ use minimq_remoting::Connection;
 
 use super::{HandlerResult, LockMode, Refusal, State, log_changes, log_changes_with, success};
 use crate::catalog;
-use crate::registry::{Registration, Registry, Unregistration};
+use crate::registry::{MASTER_ID, Registration, Registry, Unregistration};
 
 impl State {
     pub(super) fn register(
@@ -59,7 +59,7 @@ impl State {
                 tracing::warn!("registration of {broker} at {addr} refused: {refused}");
                 Refusal::error(refused)
             })?;
-        let is_elected_master = header.broker_id == 0 && request.ext.contains(MASTER_EPOCH);
+        let is_elected_master = header.broker_id == MASTER_ID && request.ext.contains(MASTER_EPOCH);
         // Until it learned of its election, this master registered under its configured id, which may have displaced a
         // slave.
         if is_elected_master {
@@ -67,7 +67,7 @@ impl State {
         }
         self.record_fingerprint(header.broker_addr, request, &registry);
         drop(registry);
-        if header.broker_id == 0 {
+        if header.broker_id == MASTER_ID {
             self.record_declarations(header.broker_name, request);
         }
         log_changes(&registered.changes);
@@ -112,7 +112,7 @@ impl State {
             return Err(Refusal::error("crc32 not match"));
         }
         // Refuse a deposed master, whose epoch is older than the last election.
-        if let (0, Some(consensus)) = (header.broker_id, &self.consensus)
+        if let (MASTER_ID, Some(consensus)) = (header.broker_id, &self.consensus)
             && let Some(epoch) = request.ext.get(MASTER_EPOCH)
             && let Some(master) = consensus.newer_master(header.broker_name, epoch)
         {
@@ -137,9 +137,9 @@ impl State {
             .directory()
             .brokers
             .get(header.broker_name)
-            .and_then(|broker| broker.data().broker_addrs.remove(&0));
+            .and_then(|broker| broker.data().broker_addrs.remove(&MASTER_ID));
         previous_master.filter(|addr| {
-            header.broker_id == 0 && addr != header.broker_addr && registry.is_live(addr)
+            header.broker_id == MASTER_ID && addr != header.broker_addr && registry.is_live(addr)
         })
     }
 

@@ -97,9 +97,9 @@ pub(crate) struct State {
 /// Whether a request may wait for the registry's lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LockMode {
-    /// No: it runs on a connection's task.
+    /// It may not wait, because it runs on a connection's task.
     NonBlocking,
-    /// Yes: it runs on a thread for slow requests.
+    /// It may wait, because it is postponed and runs on a blocking thread.
     Blocking,
 }
 

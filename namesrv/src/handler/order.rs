@@ -36,8 +36,8 @@ impl State {
     }
 
     /// Stores the configuration that an admin tool requests. RocketMQ's tool lists all sets of the cluster, in
-    /// arbitrary order. So this leaves out inactive sets, and keeps the old configuration if the request only reorders
-    /// it.
+    /// arbitrary order. So inactive sets are left out, and the old configuration is kept if the request only reorders
+    /// its sets.
     pub(super) fn validate_and_store_order(
         &self,
         topic: &str,

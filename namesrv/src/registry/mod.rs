@@ -37,6 +37,7 @@ pub use view::{Directory, UnitList, View};
 
 use route::{Queues, Routes};
 
+/// The registry's limits and options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rules {
     /// Topics of all brokers together.

@@ -114,7 +114,7 @@ impl Registry {
         self.register_in_cluster(registration, has_catalog, now_ms)
     }
 
-    /// Like `register`. With `has_catalog`, the topics missing from a registration with a new version are removed,
+    /// Like `register`. With `has_catalog`, a registration with a new version also removes the topics that it omits,
     /// because in a cluster with a catalog no tool tells the name servers that a topic was deleted.
     pub(crate) fn register_in_cluster(
         &mut self,
@@ -190,8 +190,8 @@ impl Registry {
         }
         self.replace_filter_servers(&addr, registration.filter_servers, &mut changes);
         let master_addresses = self.master_of(id, &members);
-        // The addresses are published first, then the names, then the topics, so that readers never see a topic
-        // without a broker.
+        // Publish the addresses first, then the set's entry in the directory, then the topics, so that readers never
+        // see a topic without a broker.
         self.publish(&broker, members);
         self.add_to_cluster(registration.cluster, &broker);
         if id == MASTER_ID {

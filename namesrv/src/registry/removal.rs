@@ -62,9 +62,9 @@ impl Registry {
         changes
     }
 
-    /// Forgets the sets that lost their last address at least `kept_ms` ago. Must be called every few seconds.
-    pub(crate) fn forget_absent_sets(&self, now_ms: i64, kept_ms: i64) {
-        self.view.absent.expire(now_ms, kept_ms);
+    /// Forgets the sets that lost their last address at least `retention_ms` ago. Must be called every few seconds.
+    pub(crate) fn forget_absent_sets(&self, now_ms: i64, retention_ms: i64) {
+        self.view.absent.expire(now_ms, retention_ms);
     }
 
     /// Deletes a topic, at all brokers or only at those of `cluster`. Does nothing if the topic does not exist.

@@ -6,15 +6,12 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use dashmap::DashMap;
 use minimq_protocol::body::{ClusterInfo, TopicList};
+use minimq_protocol::sys_flag::topic::{UNIT, UNIT_SUB};
 
 use super::MASTER_ID;
 use super::absent::AbsentSets;
 use super::broker::Broker;
 use super::route::{Route, TopicQueue};
-
-/// Bits of `topicSysFlag`.
-const UNIT: i32 = 1;
-const HAS_UNIT_SUB: i32 = 2;
 
 /// Topics, brokers and clusters. Only the [`Registry`](super::Registry) changes them.
 #[derive(Debug, Default)]
@@ -53,7 +50,7 @@ impl View {
         self.topics.len()
     }
 
-    /// Leaves out the absent sets.
+    /// The broker sets and clusters, without the absent sets.
     pub fn directory(&self) -> Arc<Directory> {
         self.directory.load_full()
     }
@@ -114,8 +111,8 @@ impl View {
             let flag = queues.first().map_or(0, |queue| queue.topic_sys_flag);
             match list {
                 UnitList::Unit => flag & UNIT != 0,
-                UnitList::HasUnitSub => flag & HAS_UNIT_SUB != 0,
-                UnitList::HasUnitSubUnunit => flag & UNIT == 0 && flag & HAS_UNIT_SUB != 0,
+                UnitList::HasUnitSub => flag & UNIT_SUB != 0,
+                UnitList::HasUnitSubUnunit => flag & UNIT == 0 && flag & UNIT_SUB != 0,
             }
         })
     }

@@ -146,7 +146,7 @@ body! {
     pub struct ArchiveRecovery: Standard {
         /// The topic's current retention time, in hours. Messages older than this are not recovered.
         hours: i64 = "hours";
-        /// The retention time, in hours, that would allow recovering the older messages too. `None` if there are none.
+        /// The retention time, in hours, that would recover the older messages too. `None` if no message is older.
         hours_for_all: Option<i64> = "hoursForAll";
         /// The number of recovered messages.
         messages: i64 = "messages";

@@ -106,7 +106,7 @@ body! {
     pub struct WaitingMessageList: Standard, large {
         /// The `timer_offset` of the message after which the next page begins. `None` on the last page.
         last_offset: Option<i64> = "lastOffset";
-        /// The due time of that message.
+        /// The due time of the message at `last_offset`.
         last_timestamp: Option<i64> = "lastTimestamp";
         /// The messages, in order of delivery.
         messages: Vec<WaitingMessage> = "messages";

@@ -27,14 +27,14 @@ body! {
 }
 
 impl RegisterBrokerBody {
-    /// Parses a registration. `compressed` and `version`, the sender's protocol version, come from the request. Below
-    /// version 37 (RocketMQ 3.0.11) the body is only the topic table. An empty body is an empty table.
+    /// Parses a registration. `compressed` and `version`, the sender's protocol version, come from the request. Before
+    /// RocketMQ 3.0.11 the body is only the topic table. An empty body is an empty table.
     pub fn from_registration(
         body: &[u8],
         compressed: bool,
         version: i32,
     ) -> Result<Self, BodyError> {
-        let is_legacy = version < 37;
+        let is_legacy = version < crate::version::V3_0_11;
         if body.is_empty() {
             let filter_server_list = if is_legacy { None } else { Some(Vec::new()) };
             return Ok(RegisterBrokerBody {

@@ -13,7 +13,7 @@ body! {
         consume_broadcast_enable: bool = "consumeBroadcastEnable", default true;
         /// Whether the group may consume at all.
         consume_enable: bool = "consumeEnable", default true;
-        /// Whether the group may begin at the smallest offset.
+        /// Whether the group may begin at the minimum offset.
         consume_from_min_enable: bool = "consumeFromMinEnable", default true;
         /// The group's name.
         group_name: String = "groupName";

@@ -58,10 +58,10 @@ fn read_header(
         return Err(FrameError::Json { at, what });
     }
     command.remark = members.remark.map(|span| {
-        let in_frame = span
+        let without_copy = span
             .is_in_head()
             .then(|| ByteStr::try_from(head.slice(span.range())).ok());
-        in_frame.flatten().unwrap_or_else(|| {
+        without_copy.flatten().unwrap_or_else(|| {
             let text = String::from_utf8_lossy(reader.bytes(span));
             ByteStr::from(&*text)
         })
@@ -212,7 +212,7 @@ impl Reader<'_, '_> {
     /// other forms and the closing brace to [`member`](Self::member).
     fn read_compact_fields(&mut self) {
         let text = self.text;
-        // The three bytes at `name.end` are `":"`, so the value starts at `name.end + 3`. It ends at `end`.
+        // A quote, a colon and a quote follow the name, so the value starts at `name.end + 3`.
         while self.use_fast_path
             && let Some(name) = fast_name(text, self.at)
             && text.get(name.end + 2) == Some(&b'"')

@@ -125,7 +125,7 @@ impl UsualSend {
         })
     }
 
-    /// Names and values of all its fields, sorted by name, as access control needs them.
+    /// The send's fields with their values, sorted by name, as access control needs them.
     #[doc(hidden)]
     pub fn ext_fields<'s>(&'s self, texts: &FieldTexts<'s>) -> SmallVec<[(&'s str, &'s str); 20]> {
         let mut texts = texts.0;

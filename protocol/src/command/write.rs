@@ -232,7 +232,7 @@ const JSON_SEPARATOR: &[u8] = b"\",\"";
 #[derive(Debug)]
 pub struct FieldName {
     pub(crate) text: &'static str,
-    /// `","name":"`
+    /// The name between its JSON punctuation: `","name":"`.
     json: &'static [u8],
     /// The name with its length prefix.
     binary: &'static [u8],
@@ -259,7 +259,7 @@ pub struct EncodedFields {
 }
 
 impl EncodedFields {
-    /// Its fields in order.
+    /// The fields, in the order in which they were added.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         let fields = self.fields.iter();
         fields.map(|(key, value)| (key.as_str(), value.as_str()))

@@ -113,7 +113,7 @@ header! {
     pub struct QueryCorrectionOffsetRequest<'a> {
         /// Groups to leave out, joined by `,`.
         filter_groups: Option<&'a str> = b"filterGroups",
-        /// In a queue where this group's offset is below that lowest offset, the answer has `i64::MAX` instead.
+        /// For a queue in which this group is behind the lowest offset found, the answer has `i64::MAX` instead.
         compare_group: &'a str = b"compareGroup",
         topic: &'a str = b"topic",
     }

@@ -3,9 +3,9 @@
 
 use super::header;
 
-/// An ext field that negotiates incremental registrations (103). The broker sets it, and a name server that supports
-/// them echoes it. Such a name server treats a registration with a single topic as an update of just that topic. Other
-/// name servers would conclude that the broker has no other topics.
+/// An ext field that negotiates incremental registrations (103). The broker sets the field. A name server that echoes
+/// it treats a registration with a single topic as an update of just that topic. Other name servers would conclude that
+/// the broker has no other topics.
 pub const TAKES_PARTS: &str = "takesParts";
 
 /// An ext field of mini-MQ in the registration (103) of an elected master: the epoch of its election. A name server

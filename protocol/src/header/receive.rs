@@ -119,6 +119,7 @@ impl<'a> ReceiptHandle<'a> {
     /// Reads `startOffset popTime invisibleTime reviveQid retry brokerName queueId offset`. Ignores any further fields,
     /// which a proxy may have appended.
     pub fn parse(text: &'a str) -> Option<Self> {
+        // `skip(1)` passes over `startOffset`, and `nth(1)` over `retry`.
         let mut fields = text.split(' ').skip(1);
         Some(Self {
             pop_time: fields.next()?.parse().ok()?,
@@ -141,7 +142,7 @@ impl fmt::Display for ReceiptHandle<'_> {
             queue_id,
             offset,
         } = self;
-        // `parse` skips `startOffset` and `retry`, which are written as the message's own offset and 0.
+        // `startOffset` is written as the message's own offset, and `retry` as 0.
         write!(
             f,
             "{offset} {pop_time} {invisible_time} {revive_qid} 0 {broker_name} {queue_id} {offset}"

@@ -75,7 +75,7 @@ header! {
         in_order: bool = b"order" or false,
         /// The maximum number of delivery attempts for a message.
         attempts: i32 = b"attempts" or 1,
-        /// The backoff after each of the first attempts, in ms and separated by commas. The last value also applies to
+        /// The backoff after attempt 1, 2 and so on, in ms and separated by commas. The last value also applies to all
         /// later attempts.
         pauses: Option<&'a str> = b"pauses",
     }

@@ -10,7 +10,7 @@ use crate::Command;
 pub const FINGERPRINT_FIELD: &str = "fingerprint";
 
 /// The header field with which a route or cluster request asks for the brokers' fingerprints, and in which the answer
-/// lists them.
+/// lists them as `ADDRESS=FINGERPRINT`, separated by `;`.
 pub const FINGERPRINTS_FIELD: &str = "fingerprints";
 
 pub fn with_fingerprints<'a>(
@@ -21,7 +21,7 @@ pub fn with_fingerprints<'a>(
     answer.with_ext(FINGERPRINTS_FIELD, &Vec::from_iter(pairs).join(";"))
 }
 
-/// The pairs that [`with_fingerprints`] has added.
+/// The (address, fingerprint) pairs that [`with_fingerprints`] has added.
 pub fn fingerprints_in(answer: &Command) -> impl Iterator<Item = (&str, &str)> {
     let list = answer.ext.get(FINGERPRINTS_FIELD).unwrap_or_default();
     list.split(';').filter_map(|pair| pair.split_once('='))

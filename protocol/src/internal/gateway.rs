@@ -11,8 +11,8 @@ use std::net::IpAddr;
 use crate::Command;
 use crate::body::body;
 
-/// In a request to a name server: the client understands [`GATEWAY_FIELD`], so a gateway leaves the inner addresses in
-/// the answer.
+/// In a request to a name server: the client understands [`GATEWAY_FIELD`], so a gateway does not replace the inner
+/// addresses in the answer.
 pub const KNOWS_GATEWAYS_FIELD: &str = "knowsGateways";
 
 /// A gateway adds this field to a name server's answer, to tell the client to reach every server through the gateway.

@@ -74,8 +74,8 @@ pub const SEEK_FIELD: &str = "seek";
 /// In `UPDATE_CONSUMER_OFFSET`: the offset comes from a consumer, not from an operator, so it may be outdated.
 pub const BY_CONSUMER_FIELD: &str = "byConsumer";
 
-/// In `QUERY_CONSUMER_OFFSET` from another broker set: a new group at the sending set has started with the messages
-/// stored this many ms ago. If the group is new at the receiving set too, it starts there at the same point in time.
+/// In `QUERY_CONSUMER_OFFSET` from another broker set: the group is new at the sending set, and its start position
+/// there is the time this many ms ago. If the group is new at the receiving set too, it starts there at the same time.
 /// The value is an age so that the two clocks need not agree.
 pub const STARTED_MS_AGO_FIELD: &str = "startedMillisAgo";
 

@@ -217,8 +217,9 @@ impl Layout {
 
         // The positions cannot overflow: each length has at most 31 bits and is checked against the size before the
         // next is added.
-        let body_at = body_at(read_i32(record, SYS_FLAG_AT));
-        let body_length_at = body_at - 4;
+        let sys_flag = read_i32(record, SYS_FLAG_AT);
+        let body_at = body_at(sys_flag);
+        let body_length_at = body_len_at(sys_flag);
         let body_len =
             u32::try_from(read_i32(record, body_length_at)).map_err(|_| bad_length("body"))?;
         let topic_length_at = body_at + body_len as usize;

@@ -16,7 +16,7 @@ use crate::wire::{
 const MAX_LISTED_QUEUES: i32 = 1024;
 const MAX_ADDRESSES: usize = 64;
 const MAX_NAME_BYTES: usize = 255;
-const ANY_QUEUE_ID: i32 = -1;
+pub(super) const ANY_QUEUE_ID: i32 = -1;
 
 /// Limits the request fields that the response repeats for every queue.
 fn check_echoed_fields(topic: &Option<Resource>, endpoints: &Option<Endpoints>) -> Result<()> {

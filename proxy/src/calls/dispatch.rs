@@ -73,7 +73,7 @@ pub(crate) async fn handle_call(
             read_timeout.as_secs_f64()
         ))
     };
-    let (bytes, mut memory_reservation) = read.await.map_err(timeout_error)??;
+    let (bytes, mut charge) = read.await.map_err(timeout_error)??;
     let call = call?;
     // The handlers' futures are boxed, or this function's future would be as large as the largest of them. The
     // exception is the handler of acknowledgements, whose future is small.
@@ -81,12 +81,9 @@ pub(crate) async fn handle_call(
     // `unary_if_room` refuses a large response when the proxy is at its memory limit, so it is used only for calls that
     // are safe to retry.
     let frames = match method {
-        "SendMessage" => {
-            responses.unary(&Box::pin(send::send(&call, bytes, &mut memory_reservation)).await?)
-        }
+        "SendMessage" => responses.unary(&Box::pin(send::send(&call, bytes, &mut charge)).await?),
         "AckMessage" => {
-            let response =
-                settle::acknowledge(&call, decode(bytes)?, &mut memory_reservation).await?;
+            let response = settle::acknowledge(&call, decode(bytes)?, &mut charge).await?;
             return Ok((
                 code_of(&response.status),
                 responses.unary_if_room(&response)?,
@@ -99,9 +96,7 @@ pub(crate) async fn handle_call(
             let response = Box::pin(settle::change_invisible_duration(&call, decode(bytes)?)).await;
             return Ok((code_of(&response.status), responses.unary(&response)));
         }
-        "ReceiveMessage" => {
-            Box::pin(receive::receive(call, decode(bytes)?, memory_reservation)).await?
-        }
+        "ReceiveMessage" => Box::pin(receive::receive(call, decode(bytes)?, charge)).await?,
         "ForwardMessageToDeadLetterQueue" => responses
             .unary(&Box::pin(settle::forward_to_dead_letters(&call, decode(bytes)?)).await?),
         "EndTransaction" => {

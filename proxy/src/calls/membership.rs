@@ -48,6 +48,7 @@ pub(crate) fn filter_of(filter: &Option<FilterExpression>) -> Filter<'_> {
     }
 }
 
+/// The answer to a describe request: the topic's `rules`, and the group's order and retry settings.
 pub(crate) struct Description {
     pub(crate) rules: SendRules,
     pub(crate) is_ordered: bool,
@@ -91,9 +92,9 @@ impl Call {
     ) -> Result<Description> {
         let mut refusal = Refusal::transient("no broker has a master now");
         masters.sort_by_cached_key(|address| self.context.routes.is_suspect(address));
-        for (at, address) in masters.iter().enumerate() {
+        for (index, address) in masters.iter().enumerate() {
             // Only the last master may use all the remaining time.
-            let call = if at + 1 < masters.len() {
+            let call = if index + 1 < masters.len() {
                 self.with_short_timeout()
             } else {
                 self.clone()

@@ -33,7 +33,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 
 use crate::calls::call::Call;
-use crate::calls::discovery::no_readable_queue;
+use crate::calls::discovery::{ANY_QUEUE_ID, no_readable_queue};
 use crate::calls::membership::filter_of;
 use crate::calls::settle::{Backoff, PUSH_HANDLE_SUFFIX, Receipt};
 use crate::sessions::member::DEFAULT_GRPC_MESSAGE_LIMIT;
@@ -214,11 +214,11 @@ fn validate_request(
                 ),
             )
         })?;
-    // `queue_id: -1` means any queue, and `init_mode: 1` starts a new group at the end of the queues.
+    // `init_mode: 1` starts a new group at the end of the queues.
     let header = PopMessageRequest {
         consumer_group: group,
         topic: &topic,
-        queue_id: -1,
+        queue_id: ANY_QUEUE_ID,
         max_msg_nums: request.batch_size.min(MOST_RECEIVED),
         invisible_time: invisible_ms,
         init_mode: (!options.from_beginning).into(),
@@ -477,6 +477,7 @@ async fn fetch_batch(
     Ok(Some(batch).filter(|batch| !batch.records.is_empty()))
 }
 
+/// A message's queue id and queue offset.
 type QueuePosition = (i32, i64);
 
 fn position_of(record: &MessageView) -> QueuePosition {
@@ -618,8 +619,8 @@ impl ReceivedBatch {
         parts
     }
 
-    /// If the body cannot be unpacked, or the client's SDK never takes a message of this size, dead-letters the message
-    /// and returns `None`.
+    /// Converts a record to a gRPC message with its receipt handle. If the body cannot be unpacked, or the client's SDK
+    /// never takes a message of this size, dead-letters the message and returns `None`.
     fn convert_or_dead_letter(
         &self,
         record: &MessageView,

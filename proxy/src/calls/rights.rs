@@ -23,7 +23,7 @@ impl Call {
             && slot.admit()
             && self.session.member.identity.access_key.is_some()
         {
-            // The task ends when the slot is dropped, so it must not hold the slot itself.
+            // The task that `revoke_after` starts ends when the slot is dropped, so it must not hold the slot.
             let call = self.without_slot();
             let authenticating_broker = slot.authenticating_broker();
             slot.revoke_after(async move {

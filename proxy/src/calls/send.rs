@@ -354,30 +354,27 @@ async fn send_with_retries(
             (route, _) = Box::pin(call.describe(topic, None)).await?;
         }
         // The outer error means that nothing was sent. The inner result is that of the broker call.
-        let attempt =
-            async {
-                let (broker, queue_id) = match &first.message_group {
+        let attempt = async {
+            let queue = match &first.message_group {
                 Some(group) => queue_of_message_group(&route, group),
                 None if rules.has_dedup_window => {
                     queue_for_dedup(call, &route, messages, pinned_broker.as_deref())
                 }
                 None => next_queue(call, &route, &refusing_brokers),
-            }
-            .filter(|(broker, _)| pinned_broker.as_ref().is_none_or(|name| *name == broker.name))
-            .ok_or_else(|| {
-                Refusal::new(
-                    code::FORBIDDEN,
-                    format!(
-                        "topic {topic} has no writable queue: see `mqadmin topic describe {topic}`"
-                    ),
-                )
-            })?;
-                let answer =
-                    call.call_broker(broker.master()?, send_request(topic, queue_id, messages)?);
-                let result = answer.await;
-                *may_be_stored |= result.as_ref().is_err_and(Refusal::may_have_stored);
-                Ok((broker.name.clone(), result))
             };
+            let (broker, queue_id) = queue
+                .filter(|(broker, _)| {
+                    pinned_broker
+                        .as_ref()
+                        .is_none_or(|name| *name == broker.name)
+                })
+                .ok_or_else(|| no_writable_queue(topic))?;
+            let answer =
+                call.call_broker(broker.master()?, send_request(topic, queue_id, messages)?);
+            let result = answer.await;
+            *may_be_stored |= result.as_ref().is_err_and(Refusal::may_have_stored);
+            Ok((broker.name.clone(), result))
+        };
         let refusal = match attempt.await {
             Ok((broker, Ok(answer))) => return Ok((broker, answer)),
             Ok((broker, Err(refusal))) if rules.has_dedup_window => {
@@ -418,6 +415,13 @@ async fn send_with_retries(
         }
         route = call.backoff_and_refresh_route(topic, refusal).await?;
     }
+}
+
+fn no_writable_queue(topic: &str) -> Refusal {
+    Refusal::new(
+        code::FORBIDDEN,
+        format!("topic {topic} has no writable queue: see `mqadmin topic describe {topic}`"),
+    )
 }
 
 /// Selects a write queue from among all those of `brokers`. `pick_index` gets the total number of queues and returns an
@@ -504,7 +508,7 @@ fn next_queue<'r>(
 
 fn send_request(topic: &str, queue_id: i32, messages: &[ValidatedMessage]) -> Result<Command> {
     let first = &messages[0];
-    let batch = messages.len() > 1;
+    let is_batch = messages.len() > 1;
     let header = SendMessageRequestV2(header::SendMessageRequest {
         // gRPC producers have no group, so the proxy uses the topic's name.
         producer_group: topic,
@@ -515,11 +519,11 @@ fn send_request(topic: &str, queue_id: i32, messages: &[ValidatedMessage]) -> Re
         queue_id,
         sys_flag: first.sys_flag,
         born_timestamp: first.born_ms,
-        properties: (!batch).then(|| first.properties.as_str()),
-        batch,
+        properties: (!is_batch).then(|| first.properties.as_str()),
+        batch: is_batch,
         ..Default::default()
     });
-    if !batch {
+    if !is_batch {
         return Ok(
             Command::request_with(request::SEND_MESSAGE_V2, &header).with_body(first.body.clone())
         );

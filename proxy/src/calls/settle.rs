@@ -28,6 +28,7 @@ const MAX_ACK_ENTRIES: usize = 1024;
 /// Roughly the memory that one acknowledgement takes while it waits for its broker.
 const ACKNOWLEDGEMENT_BYTES: usize = 2 << 10;
 
+/// The delay before a failed message is redelivered.
 #[derive(Clone, Copy)]
 pub(crate) enum Backoff {
     GroupPolicy,
@@ -290,8 +291,8 @@ pub(crate) async fn change_invisible_duration(
         )?;
         let ms = request.invisible_duration.as_ref().map_or(0, Time::ms);
         let suspends = request.suspend == Some(true);
-        let is_push = request.receipt_handle.ends_with(PUSH_HANDLE_SUFFIX) && !suspends;
-        let command = match (is_push, call.session.member.language) {
+        let may_be_nack = request.receipt_handle.ends_with(PUSH_HANDLE_SUFFIX) && !suspends;
+        let command = match (may_be_nack, call.session.member.language) {
             // The Node.js SDK mistakes the delay's seconds for milliseconds, so let the broker choose the delay.
             (true, Language::NodeJs) => receipt.nack_request(Backoff::GroupPolicy),
             // The push consumers of these SDKs make this call only when the handler has failed, so report a failed

@@ -122,8 +122,7 @@ impl Addresses<'_> {
             // Without an advertised address, the gateway may not be meant for classic clients, so report nothing.
             Err(refusal) => return self.config.advertised.as_ref().map(|_| refusal.remark),
         };
-        // If neither the gateway nor its set has an advertised address, the set is not meant for classic clients, so
-        // there is nothing to report.
+        // Likewise, report nothing if neither the gateway nor its set has an advertised address.
         self.config
             .advertised
             .as_ref()

@@ -74,7 +74,7 @@ impl ClientDialer {
 
     async fn open(&self, address: &str) -> io::Result<FrameStream> {
         let gateway = &self.gateway;
-        // A server in this process is reached through a pipe, or else at its local address.
+        // A server in this process is reached through a pipe, or else at the address on which it listens.
         if let Some(pipe) = gateway
             .local_brokers
             .as_ref()

@@ -183,7 +183,7 @@ impl NameServerCall {
         address: &str,
         cached: &mut Option<ServerConnection>,
     ) -> Result<Command, Refusal> {
-        // On failure dial again: the name server may have closed the idle connection.
+        // If the cached connection fails, dial again: the name server may have closed it while it was idle.
         if let Some(mut connection) = cached.take().filter(|cached| cached.address == address)
             && let Ok(answer) = connection.call(&self.frame).await
         {

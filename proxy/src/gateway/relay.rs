@@ -64,8 +64,8 @@ enum Start {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RelayMode {
     Open,
-    /// Answers are held back until just before the reset. A client that sends its next request after each answer
-    /// therefore stops sending.
+    /// Answers are held back until just before the reset. This silences a client that waits for each answer before it
+    /// sends its next request.
     WithholdingAnswers,
     /// No more requests are read from the client.
     NotReading,

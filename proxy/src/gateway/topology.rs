@@ -19,6 +19,7 @@ pub(super) type TopologyResult = Result<Arc<Topology>, String>;
 pub(super) struct TopologyWatch {
     client: Client,
     pub(super) name_servers: Vec<String>,
+    /// The index of the name server to ask first: the one that last gave a reliable answer.
     preferred: AtomicUsize,
     /// When the last complete fetch began. Locked during a fetch.
     last_fetch_start: Mutex<Option<Instant>>,
@@ -62,7 +63,7 @@ impl TopologyWatch {
         self.cached()
     }
 
-    /// All name servers, beginning with the preferred one, which last gave a reliable answer.
+    /// All name servers, beginning with the preferred one.
     pub(super) fn name_servers_in_order(&self) -> impl Iterator<Item = &String> {
         let (before_preferred, from_preferred) = self
             .name_servers
@@ -83,10 +84,10 @@ impl TopologyWatch {
     }
 
     async fn fetch(&self) {
-        let called = Instant::now();
+        let called_at = Instant::now();
         let mut last_fetch_start = self.last_fetch_start.lock().await;
         // Skip the fetch if another caller has started and finished one while this caller waited for the lock.
-        if last_fetch_start.is_some_and(|at| at > called) {
+        if last_fetch_start.is_some_and(|at| at > called_at) {
             return;
         }
         let started = Instant::now();

@@ -45,7 +45,7 @@ pub(crate) async fn handle_request(
     if !connection.context.config.grpc.http_enable {
         return forbidden("HTTP is turned off at this port: set httpEnable=true, or use an SDK");
     }
-    // Keep browsers out, or any web page could post to a cluster without user accounts, such as one on a laptop.
+    // Keep browsers out. Otherwise any web page could post to a cluster that has no users, such as one on a laptop.
     // Browsers send `Origin` with every POST, even to the page's own host, so this check catches DNS rebinding too. A
     // browser's GET may lack `Origin` and pass, so no GET route may touch data.
     if request.headers().contains_key(ORIGIN) {
@@ -100,7 +100,7 @@ async fn run(
         headers: &head.headers,
         host: peer.address.ip(),
     };
-    // The operations' futures are boxed, or a waiting receive would take as much memory as the largest of them.
+    // Box each operation's future. Otherwise a waiting receive would take as much memory as the largest operation.
     let run_settle = async |settlement, query: Query, body| {
         // Refuses the parameters that the operation does not take.
         query.finish()?;

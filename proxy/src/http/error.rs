@@ -115,7 +115,7 @@ impl From<Refusal> for Error {
             | code::MESSAGE_BODY_TOO_LARGE
             | code::MESSAGE_PROPERTIES_TOO_LARGE => (ErrorName::TooLarge, ""),
             code::TOO_MANY_REQUESTS => (ErrorName::TooManyRequests, ""),
-            // All codes from this one on are errors of a server.
+            // This code and all higher ones are server errors.
             code::INTERNAL_SERVER_ERROR.. => (
                 ErrorName::Unavailable,
                 ". Try again; if this lasts, see `mqadmin cluster health`",

@@ -49,11 +49,12 @@ static IDS: LazyLock<UniqueKeyGenerator> = LazyLock::new(|| {
     )
 });
 
-/// The context of a request to `messages` or `batch`.
+/// The context of a request to the route `messages` or `batch`.
 pub(super) struct Sending<'a> {
     pub(super) call: &'a Call,
     pub(super) topic: &'a str,
     pub(super) headers: &'a HeaderMap,
+    /// The client's address.
     pub(super) host: IpAddr,
 }
 

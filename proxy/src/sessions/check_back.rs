@@ -16,8 +16,8 @@ use crate::wire::{RecoverTransaction, Resource, TelemetryCommand};
 const CHECK_OVERHEAD: usize = 1024;
 
 /// The broker addresses the check to an arbitrary producer of the topic, the `addressee`. That producer may have no
-/// open stream, or may never have sent a transaction and so have no code that answers checks. In either case, the proxy
-/// chooses among all its clients that publish to the topic and have a stream, and prefers one that has sent
+/// open stream. If it has never sent a transaction, it may also lack the code that answers checks. In either case, the
+/// proxy chooses among all its clients that publish to the topic and have a stream, and prefers one that has sent
 /// transactions.
 pub(crate) fn forward_check(
     request: &Command,

@@ -14,7 +14,7 @@ use crate::sessions::session::{Session, Sessions};
 use crate::wire::headers::Headers;
 use crate::wire::status::{Refusal, Result};
 
-/// The client's calls share the slot, and after admission the connection holds it too.
+/// Held by each of the client's open calls and, once the client is admitted, by the connection too.
 pub(crate) struct ClientSlot {
     slots: Weak<ClientSlots>,
     identity: Identity,

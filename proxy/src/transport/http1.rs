@@ -28,7 +28,7 @@ pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
     let mut serving = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(read_timeout)
-        // The limit of a request's line and headers. Each connection is charged this much.
+        // This limits the request line and the headers to the memory that each connection is charged.
         .max_buf_size(CONNECTION_BYTES)
         .serve_connection(
             TokioIo::new(stream),

@@ -23,7 +23,7 @@ pub(super) enum Correction {
     /// For HTTP/1.1: withholds hyper's own answer to a request that it cannot parse, because that answer gives no
     /// reason.
     WithholdEmptyRefusal,
-    /// hyper's answer has been withheld. The connection stays open, so that the proxy can send its own.
+    /// hyper's answer has been withheld. The connection stays open, so that the proxy can send its own answer.
     RefusalWithheld,
 }
 

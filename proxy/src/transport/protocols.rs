@@ -55,7 +55,7 @@ pub(super) async fn serve(
     }
     let opening = timeout(context.timings.handshake, open(&proxy, socket));
     // `Some(Ok(Ok(Some(..))))` means, from the outside in: the proxy is not stopping, the handshake did not time out,
-    // there was no I/O error, and the peer has sent data.
+    // there was no I/O error, and `open` has left a connection to serve.
     let peeked = match context.stopping.run_until_cancelled(opening).await {
         Some(Ok(Ok(Some(peeked)))) => peeked,
         Some(Ok(Err(error))) => return proxy.log_connection_failure(peer, &error),

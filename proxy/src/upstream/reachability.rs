@@ -67,7 +67,7 @@ impl Reachability {
         let mut unresponsive = Vec::new();
         loop {
             let outage = probe_any_master(&routes, &client, &timings).await.err();
-            let before = std::mem::replace(&mut *self.outage.lock(), outage.clone());
+            let outage_before = std::mem::replace(&mut *self.outage.lock(), outage.clone());
             let unresponsive_before = std::mem::take(&mut unresponsive);
             if outage.is_none() {
                 unresponsive = unresponsive_masters(&routes, &client, &timings).await;
@@ -81,7 +81,7 @@ impl Reachability {
             );
             let pause = match outage {
                 Some(outage) => {
-                    if should_warn(&outage, before.as_ref()) {
+                    if should_warn(&outage, outage_before.as_ref()) {
                         tracing::warn!("{outage}");
                     }
                     timings.name_server_timeout

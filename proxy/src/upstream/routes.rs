@@ -43,8 +43,8 @@ pub(crate) struct Broker {
 
 impl Broker {
     pub(crate) fn master(&self) -> Result<&Arc<str>> {
-        let none = || Refusal::transient(format!("broker {} has no master now", self.name));
-        self.master.as_ref().ok_or_else(none)
+        let no_master = || Refusal::transient(format!("broker {} has no master now", self.name));
+        self.master.as_ref().ok_or_else(no_master)
     }
 }
 
@@ -105,7 +105,7 @@ impl Route {
 
 #[derive(Default)]
 struct CachedTopic {
-    /// The route and its `last_used` time. That time is approximate, because it advances only when a call asks for a
+    /// The route, and when it was last used. That time is approximate, because it advances only when a call triggers a
     /// fetch.
     cached: Mutex<Option<(Arc<Route>, Instant)>>,
     /// Locked during a fetch. After a success, it holds the time at which that fetch began. After a failure, it holds
@@ -147,7 +147,7 @@ impl Routes {
         })
     }
 
-    /// If the route is old, also starts a refresh in the background.
+    /// Returns the cached route. If it is old, also starts a refresh in the background.
     pub(crate) fn cached(self: &Arc<Self>, name: &str) -> Option<Arc<Route>> {
         let topic = self.topics.read().get(name)?.clone();
         let mut cached = topic.cached.lock();
@@ -353,8 +353,8 @@ impl Routes {
     pub(crate) fn masters_for_new_topic(&self, template: &Route) -> Vec<Arc<str>> {
         let clusters = template.brokers.iter().map(|broker| &broker.cluster);
         // `DEFAULT_CLUSTER` comes first, and then the other clusters by name.
-        let first = clusters.min_by_key(|name| (*name != DEFAULT_CLUSTER, *name));
-        let preferred = self.cluster_name.as_ref().or(first);
+        let fallback = clusters.min_by_key(|name| (*name != DEFAULT_CLUSTER, *name));
+        let preferred = self.cluster_name.as_ref().or(fallback);
         let brokers = template
             .brokers
             .iter()

@@ -7,9 +7,9 @@ use minimq_common::internal::{ByteCount, Charge};
 
 use crate::wire::status::{Refusal, Result, code};
 
-/// The estimated memory of one connection, including the state kept for its client. `CALL_BYTES` is the same estimate
-/// for one open call.
+/// The estimated memory of one connection, including the state kept for its client.
 pub(crate) const CONNECTION_BYTES: usize = 64 << 10;
+/// The estimated memory of one open call.
 pub(crate) const CALL_BYTES: usize = 8 << 10;
 /// Free memory is returned only after the load has dropped by at least this much.
 const MIN_RELEASE_BYTES: usize = 1 << 20;

@@ -317,7 +317,7 @@ fn check_properties(user: &[Property], system: &SystemProperties) -> Result<()> 
 
 /// Only `TRANSACTION` is taken from the declared type. The other types follow from the fields that are set.
 fn validated_message_type(system: &SystemProperties) -> Result<i32> {
-    // The type 0 is "unspecified". The one between `TRANSACTION` and `PRIORITY` is for RocketMQ's lite topics.
+    // Type 0 means "unspecified". Type 5, between `TRANSACTION` and `PRIORITY`, is for RocketMQ's lite topics.
     require(
         matches!(
             system.message_type,
@@ -368,7 +368,7 @@ impl HostTextCache {
     }
 }
 
-/// Converts a stored record to a gRPC message. The body is decompressed, because no compression suits all SDKs.
+/// Converts a stored record to a gRPC message. Decompresses the body, as the SDKs share no compression format.
 pub(crate) fn from_record(
     record: &MessageView,
     topic: &Option<Resource>,

@@ -14,8 +14,8 @@ use prost::Message;
 use crate::wire::memory::MemoryBudget;
 use crate::wire::status::{Refusal, Result, code};
 
-/// One connection may take the memory limit divided by this number, so that a client that does not read leaves room for
-/// the others.
+/// One connection's unread responses may take the memory limit divided by this number. A client that does not read
+/// thus leaves room for the others.
 const CONNECTION_SHARE_DIVISOR: u64 = 4;
 /// A call's first response is exempt from the memory limit up to this size, because the call itself already takes more
 /// memory.
@@ -137,7 +137,7 @@ impl Responses {
         }
     }
 
-    /// Ends when a response has been unread for a whole period.
+    /// Returns when a response has been unread for a whole period.
     pub(crate) async fn until_stalled(&self, period: Duration) {
         loop {
             let old_token = std::mem::take(&mut *self.stall_token.lock());

@@ -47,9 +47,9 @@ pub struct TopicManifest {
     /// Expired segments are deleted only after a grace period. An entry `(offset, elapsed)` says how much of that
     /// period has passed for the segments up to that log offset.
     pub expired: BTreeMap<i64, Duration>,
-    /// A broker that takes over another broker's archive abandons the segments beyond the end of its own list. This
-    /// maps their upload ids to the log offset at which that list ended. A restore ignores them once the new owner has
-    /// archived past that offset.
+    /// A broker that takes over another broker's archive abandons the segments beyond the end of its own list. Maps
+    /// each such segment's upload id to the log offset at which that list ended. A restore ignores the segment once the
+    /// new owner has archived past that offset.
     pub abandoned: BTreeMap<u64, i64>,
 }
 

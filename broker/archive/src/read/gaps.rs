@@ -23,10 +23,10 @@ impl Reader {
         queue_id: i32,
         offset: i64,
     ) -> io::Result<Option<Gap>> {
-        let from_position = 0;
+        let search_start = 0;
         // Only the first segment in which the queue ends after `offset` can cover the offset.
         let next_position = match self
-            .first_ending_after(topic, from_position, queue_id, offset)
+            .first_ending_after(topic, search_start, queue_id, offset)
             .await?
         {
             Some((_, opened)) if opened.index.starts_at_or_before(queue_id, offset) => {
@@ -49,7 +49,7 @@ impl Reader {
             - 1;
         Ok(Some(
             match self
-                .first_ending_after(topic, from_position, queue_id, last_before_gap)
+                .first_ending_after(topic, search_start, queue_id, last_before_gap)
                 .await?
             {
                 Some((position, opened))

@@ -82,10 +82,9 @@ pub(super) struct Loader {
     spill: Option<Arc<Spill>>,
     outstanding: Arc<Semaphore>,
     running: Semaphore,
-    /// By segment id, for the segments that have requests.
+    /// The semaphores for `MAX_RUNNING_PER_SEGMENT`, by segment id. One lives only while its segment has requests.
     running_by_segment: Mutex<HashMap<u64, Weak<Semaphore>>>,
-    /// Segments whose index failed to load, or loaded too slowly. A successful request removes its segment from the
-    /// set.
+    /// Segments whose index failed to load, or loaded too slowly, and that have had no successful request since.
     suspect_segments: Mutex<HashSet<u64>>,
     thrashing: Mutex<ThrashingDetector>,
     stats: Mutex<ReaderStats>,

@@ -52,7 +52,7 @@ struct NewestMatches {
 
 impl NewestMatches {
     fn is_after_cutoff(&self, log_offset: i64) -> bool {
-        self.cutoff_offset.is_none_or(|oldest| log_offset > oldest)
+        self.cutoff_offset.is_none_or(|cutoff| log_offset > cutoff)
     }
 
     fn add(&mut self, log_offset: i64, record: &[u8], max: usize) {

@@ -36,7 +36,7 @@ pub struct SpillSpace {
 
 pub(super) struct Spill {
     space: SpillSpace,
-    /// `None` while the memory cache is sufficient.
+    /// `None` while spilling is inactive, because the memory cache is sufficient.
     ring: Mutex<Option<Ring>>,
 }
 

@@ -27,7 +27,7 @@ pub struct Block {
 }
 
 impl Block {
-    /// The error describes the damage.
+    /// Verifies and decompresses a block. The error describes the damage.
     pub(crate) fn decompress(info: &BlockInfo, compressed: &[u8]) -> Result<Self, String> {
         let damaged = |how| {
             format!(

@@ -71,7 +71,7 @@ struct PageRequest {
     folder: String,
     /// The previous page's `next`.
     token: Option<String>,
-    /// S3 may return fewer, as it has a limit of its own.
+    /// Only the folder backend applies this limit. S3 has a limit of its own.
     max_objects: usize,
 }
 

@@ -206,15 +206,15 @@ impl Archiver {
         self.store.log_store().flush()?;
         // The plan leaves out listed segments that are missing or damaged. Upload those again if the local log still
         // has their messages.
-        let is_lost = |segment: &Segment| !overlaps(&plan.segments, segment);
-        let lost = Vec::from_iter(
+        let is_faulty = |segment: &Segment| !overlaps(&plan.segments, segment);
+        let faulty = Vec::from_iter(
             self.archived
                 .segments(&plan.topic)
                 .iter()
                 .copied()
-                .filter(is_lost),
+                .filter(is_faulty),
         );
-        self.refill(&plan.topic, &lost).await?;
+        self.refill(&plan.topic, &faulty).await?;
         if plan.is_archive_ahead {
             self.advance_queues_past_archive(plan)?;
         }
@@ -258,7 +258,7 @@ impl Archiver {
         })
     }
 
-    /// Writes a topic's segment list, losses and low watermark to the journal. A segment whose object is lost stays
+    /// Writes a topic's segment list, losses and low watermark to the journal. A segment whose object is missing stays
     /// listed, so that readers get an error there instead of skipping messages.
     fn restore_segment_list(&self, plan: &RestorePlan) -> Result<(), Refusal> {
         let RestorePlan {

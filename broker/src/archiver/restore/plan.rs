@@ -293,7 +293,7 @@ impl Archiver {
         for queue in self.store.queues().of_topic(name) {
             let id = queue.queue_id();
             let archived_end = plan.queues.get(&id).map_or(0, |offsets| offsets.end);
-            // Store and archive have diverged if each has messages beyond the other's end.
+            // Store and archive have diverged if the archive is ahead somewhere, but the store is ahead in this queue.
             let mut has_diverged =
                 plan.is_archive_ahead && queue.max_offset() > archived_end.max(queue.min_offset());
             // They have also diverged if they differ at their last common queue offset: the local message is newer than

@@ -84,8 +84,8 @@ fn count_kept(verdicts: &[bool]) -> usize {
 impl Filters {
     /// Whether messages of any topic must pass [`Filters::apply`] before the group gets them.
     pub(crate) fn applies_to_group(&self, group: &str) -> bool {
-        // Check `missing` first. A concurrent attach adds the attachment to `deployed` and then removes it from
-        // `missing`, so the opposite order could find it in neither.
+        // Check the missing attachments first. A concurrent attach adds the attachment to `deployed` and then removes
+        // it from `missing`, so the opposite order could find it in neither.
         self.missing.affects_group(group) || self.deployed.has_attachment_for(group)
     }
 

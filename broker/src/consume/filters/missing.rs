@@ -1,5 +1,5 @@
-//! Tracks the attachments that other broker sets have and this one lacks, because this set was down at the time of
-//! the attach, or joined the cluster later.
+//! Tracks the attachments that other broker sets have and this one lacks, because this set was down when the
+//! operator attached the filter, or joined the cluster later.
 //!
 //! To avoid delivering unfiltered messages, this broker gives the group nothing from that topic until an operator
 //! repeats the attach or detach. It cannot just copy the attachment, because the other set may instead have missed a

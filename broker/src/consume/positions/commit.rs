@@ -53,7 +53,6 @@ impl Positions {
         let mut writer = self.log.writer()?;
         let write = |writer: &mut _| self.write_offset(writer, (group, topic, queue_id), offset);
         if is_by_operator {
-            // Besides writing the offset, `jump` records which messages the group skips.
             self.jump(
                 &mut writer,
                 (group, topic),
@@ -130,10 +129,9 @@ impl Positions {
         queue_id: i32,
         offset: i64,
     ) -> Result<(), Refusal> {
-        let is_updated = self.offsets.update(group, topic, queue_id, offset);
-        if !is_updated {
+        let had_offset = self.offsets.update(group, topic, queue_id, offset);
+        if !had_offset {
             self.check_commit(group, topic, queue_id)?;
-            // Messages that were deleted before the group started do not count as its loss.
             self.ignore_already_deleted(GroupQueue::new(group, topic, queue_id), offset);
             self.offsets.commit(group, topic, queue_id, offset);
         }

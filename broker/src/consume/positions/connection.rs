@@ -38,7 +38,7 @@ pub(super) struct Lookups {
     pub(super) time_ms: Option<i64>,
 }
 
-/// The maps are keyed by a hash of the queue's name, so that a pull allocates nothing.
+/// The maps are keyed by hashes instead of names, so that a pull allocates nothing.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionReads {
     pub(super) connection_id: u64,

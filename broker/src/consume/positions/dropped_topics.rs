@@ -40,8 +40,8 @@ impl Positions {
         let members = self.clients.members_of(group);
         let topics = members.iter().flat_map(|member| &*member.topics);
         let subscribed: HashSet<&str> = topics.map(|topic| &*topic.name).collect();
-        // A group without a subscription to any ordinary topic proves nothing: its members may be pull consumers that
-        // declare no subscription, or a tool that reads the group's dead letters.
+        // If no member subscribes to an ordinary topic, the members may be pull consumers that declare no subscription,
+        // or a tool that reads the group's dead letters.
         let are_subscriptions_known = !subscribed.iter().all(|topic| is_retry_or_dlq_topic(topic));
         let broadcasts = self.clients.broadcasts(group);
         let change_for_topic = |topic: String| {

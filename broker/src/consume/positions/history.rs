@@ -284,8 +284,8 @@ impl Positions {
                 || pull.commits
                 || self.membership(reads, queue) == Some(Membership::SharesOffsets)
             {
-                // Find the first fork that the group's committed offset has not passed. The group may have read nothing
-                // since that fork.
+                // The reader uses the group's offsets. Find the first fork that the committed offset has not passed,
+                // because the group may have read nothing since that fork.
                 let mut at_each_fork = at_deletion.into_iter().chain(forks.map(at_fork)).peekable();
                 // Without any fork, the offset is believed.
                 at_each_fork.peek()?;

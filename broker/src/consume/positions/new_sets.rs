@@ -148,8 +148,8 @@ impl Positions {
         written.or_else(|| self.new_sets.unwritten_starts.get(group, topic))
     }
 
-    /// Records in the topic's late starts that `set` has named its readers. Call this after they have been adopted or
-    /// rewound.
+    /// Records in the topic's late starts that `set` has named its readers. Call this after those readers have been
+    /// adopted or rewound.
     pub(crate) fn confirm_starts(&self, topic: &str, set: &str) -> Result<(), Refusal> {
         let unwritten = &self.new_sets.unwritten_starts;
         // `changed_starts` is first called without the journal's lock, to avoid taking it if there is nothing to write.

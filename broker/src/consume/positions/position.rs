@@ -45,7 +45,7 @@ impl Positions {
             queue_id,
             expired: stored.map_or(0, |stored| (oldest - stored.max(0)).max(0)),
             oldest,
-            // The difference is negative if a consumer has committed an offset beyond the end.
+            // `end - position` is negative if a consumer has committed an offset beyond the end.
             messages: messages.max(0),
             end,
         }
@@ -63,7 +63,7 @@ impl Positions {
         Some(known.max(self.first_offset(topic, queue_id)))
     }
 
-    /// Unconsumed messages below this offset count as lost, not as lag.
+    /// The queue's minimum offset. Unconsumed messages below it count as lost, not as lag.
     pub(crate) fn first_offset(&self, topic: &str, queue_id: i32) -> i64 {
         self.store.reader().min_offset(topic, queue_id).get().max(0)
     }
@@ -186,7 +186,7 @@ impl Positions {
         }
     }
 
-    /// Whether the queue is young: all its messages, from offset 0 on, are still in memory.
+    /// Whether all the queue's messages, from offset 0 on, are still in memory.
     pub(super) fn is_fully_in_memory(&self, topic: &str, queue_id: i32) -> bool {
         let reader = self.store.reader();
         let tiers = TieredQueue::of(&self.store, topic, queue_id);

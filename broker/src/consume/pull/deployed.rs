@@ -25,7 +25,7 @@ const MAX_EMPTY_BATCHES: usize = 16;
 /// server, and shorter than the 10 s after which Apache RocketMQ's clients time out.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The length of the journal, if this is a slave that may not have applied all of it.
+/// The number of journal records, if this is a slave that may not have applied all of it.
 fn unapplied_journal_length(pulls: &Pulls) -> Option<i64> {
     let length = || {
         pulls

@@ -141,7 +141,7 @@ impl PullPlan {
             .store
             .log_store()
             .next_queue_offset(&self.topic, self.queue_id);
-        // Replication lag cannot put the committed offset beyond the end, so such an offset rules lag out.
+        // A committed offset beyond the queue's end shows that replication lag is not the cause.
         let may_be_lagging_slave = pulls.config.get().is_slave()
             && !pulls
                 .positions

@@ -26,7 +26,7 @@ pub(super) struct SelectedMessage {
     /// The number of earlier, failed deliveries.
     pub(super) failures: u32,
     /// The hash of the message group, or 0 if the delivery is unordered.
-    pub(super) order_key: u32,
+    pub(super) group_hash: u32,
 }
 
 /// Queue state that the search for messages has seen, and that must be unchanged when its result is written.
@@ -89,13 +89,13 @@ impl GroupWorker {
             queue,
             message,
             failures,
-            order_key,
+            group_hash,
         } in selected
         {
             let run = PendingRun {
                 len: 1,
                 attempts: failures.saturating_add(1),
-                group_hash: order_key,
+                group_hash,
                 holder,
                 delivered_ms: batch.pop_ms,
                 due_ms: Due::At(batch.pop_ms + request.invisible_ms).to_stored(),
@@ -110,8 +110,6 @@ impl GroupWorker {
         if steps.is_empty() {
             return Ok(Some(batch));
         }
-        // A crash may persist only the first steps. If they moved the cursor past a message that is not pending yet,
-        // the message would be lost.
         steps.sort_add_pending_first();
         // Rights may have been revoked while the search waited for a filter server.
         request.rights.require(self.needed_rights())?;

@@ -24,8 +24,7 @@ pub(super) enum Due {
     At(i64),
     /// As soon as no earlier message of the same message group is pending.
     AfterPredecessors,
-    /// When the group next receives from the topic with this hash. All topics of a group share its retry topic, so a
-    /// worker may find another topic's retry there, and parks it.
+    /// When the group next receives from the topic with this hash.
     ///
     /// A consumer that receives directly from the retry topic gets the message at once, because the negative stored
     /// value reads as a time in the past.

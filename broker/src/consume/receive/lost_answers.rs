@@ -67,8 +67,8 @@ impl GroupWorker {
                 let state = self.with_queue(QueueRef::from_wire(queue_id), |queue| {
                     queue.pending_at(offset)
                 })??;
-                // Requeuing changes a message's due time, but so do renewals if it has a holder. A redelivery changes
-                // `delivered_ms`, which until then equals the answer's `pop_ms`.
+                // A requeued message has no holder and a new due time. The due time alone is not enough, because
+                // renewals change it too. A redelivered message has a new `delivered_ms`.
                 let is_still_invisible =
                     state.holder != NO_HOLDER || Some(state.due_ms) == answer.due_ms;
                 (state.delivered_ms == answer.pop_ms && is_still_invisible)

@@ -43,7 +43,6 @@ pub(crate) enum Job {
 
 pub(crate) type Reply = Box<dyn FnOnce(Result<&ReceivedBatch, Refusal>) + Send + Sync>;
 
-/// A receive request that has not been answered yet.
 pub(crate) struct Waiter {
     pub(super) request: ReceiveRequest,
     pub(super) arrived_at: Instant,

@@ -43,7 +43,7 @@ pub(super) struct ProxiedAnswer {
 
 #[derive(Default)]
 pub(super) struct RecentAnswers {
-    /// The newest first. A client repeats its *attempt id* when it retries a request whose answer it did not get.
+    /// The answers to requests with a `ReceiveRequest::attempt_id`, the newest first.
     pub(super) by_attempt_id: VecDeque<(String, Answer)>,
     /// The answers that proxies have yet to forward to their clients, by delivery time and first message.
     pub(super) at_proxies: BTreeMap<(i64, MessagePosition), ProxiedAnswer>,

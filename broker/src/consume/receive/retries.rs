@@ -20,8 +20,8 @@ use super::queue_ref::QueueRef;
 use super::service::ReceiveService;
 use super::worker_state::GroupWorker;
 
-/// The original topic of a message in a retry topic. `None` if the message names none, so that any request of the group
-/// may get it.
+/// The original topic of a message in a retry topic. `None` if the message names no topic, or only the group's own
+/// retry or dead-letter topic. Any request of the group may get such a message.
 pub(super) fn origin_of(message: &MessageView) -> Option<&str> {
     original_topic_of_retry(message.topic(), message.properties())
 }

@@ -1,4 +1,4 @@
-//! *Settles* received messages: acknowledges, delays or retries them.
+//! Settles received messages.
 //!
 //! A batch of requests is settled optimistically:
 //!
@@ -231,12 +231,9 @@ pub(crate) fn retry_backoff_ms(settings: &FullGroup, levels: &DelayLevels, attem
             .multiplier
             .unwrap_or(2)
             .saturating_pow(earlier_attempts);
-        return exponential
-            .initial
-            .unwrap_or(5_000)
-            .saturating_mul(factor)
-            .min(exponential.max.unwrap_or(7_200_000))
-            .max(0);
+        let initial_ms = exponential.initial.unwrap_or(5_000);
+        let max_ms = exponential.max.unwrap_or(7_200_000);
+        return initial_ms.saturating_mul(factor).min(max_ms).max(0);
     }
     let custom_delays = policy
         .customized

@@ -29,8 +29,8 @@ pub(super) enum TakeOutcome {
 pub(super) struct Round {
     /// When the searches of this round must pause.
     pub(super) deadline: Instant,
-    /// Whether this round has already created the cursors of new queues. That visits every queue of the topic, so later
-    /// requests for a single queue skip it.
+    /// Whether this round has already created the cursors of new queues. That work visits every queue of the topic, so
+    /// later requests for a single queue skip it.
     pub(super) queues_initialized: bool,
 }
 
@@ -126,7 +126,7 @@ impl GroupWorker {
         // Fail if the delivery could not be recorded durably.
         service.log.check_changes_allowed()?;
         let peer = request.connection.peer();
-        // The check needs a queue id. `prepare_search` checks the id that the request asks for.
+        // A placeholder. `prepare_search` checks the queue id that the request asks for.
         let queue_id = 0;
         service.metadata.check_consume_allowed(
             &config,

@@ -35,9 +35,9 @@ use super::service::ReceiveService;
 use super::settlement::{DeliveryHandle, SettleReceiver, Settlement};
 use super::take::{Round, TakeOutcome};
 
-/// How often a worker polls for changes that send no notification: closed connections, new queues, and a change of the
+/// How often a worker checks for changes that send no notification: closed connections, new queues, and a change of the
 /// broker's role or of the clock.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A round over the waiters pauses after this time, so that the worker can admit new requests and answer those that
 /// have timed out.
 const MAX_ROUND_TIME: Duration = Duration::from_millis(200);
@@ -176,9 +176,9 @@ impl GroupWorker {
 
     async fn run(mut self) {
         let stopping = self.service.stopping.clone();
-        let mut last_poll = Instant::now();
+        let mut last_check = Instant::now();
         let mut is_idle = false;
-        let mut earliest_timeout_scan = last_poll;
+        let mut earliest_timeout_scan = last_check;
         loop {
             let jobs = std::mem::take(&mut *self.mailbox.jobs.lock());
             let mut settlements = Vec::new();
@@ -202,8 +202,8 @@ impl GroupWorker {
                 }
             }
             self.settle(settlements);
-            if last_poll.elapsed() >= POLL_INTERVAL {
-                last_poll = Instant::now();
+            if last_check.elapsed() >= CHECK_INTERVAL {
+                last_check = Instant::now();
                 self.waiters
                     .retain(|waiter| !waiter.request.connection.is_closed());
                 self.requeue_from_lost_proxies();
@@ -220,7 +220,7 @@ impl GroupWorker {
                     .waiters
                     .iter()
                     .map(|waiter| waiter.poll_deadline)
-                    .fold(now + POLL_INTERVAL, Instant::min);
+                    .fold(now + CHECK_INTERVAL, Instant::min);
                 earliest_timeout_scan =
                     now + Duration::from_millis((self.waiters.len() / WAITERS_PER_MS) as u64);
             }
@@ -239,8 +239,8 @@ impl GroupWorker {
                 tokio::task::yield_now().await;
                 continue;
             }
-            // Sleep until the next poll or wake-up. With waiters, also wake when a message becomes due, a waiter times
-            // out, or a quota allows more.
+            // Sleep until the next periodic check or wake-up. With waiters, also wake when a message becomes due, a
+            // waiter times out, or a quota allows more.
             let mut earliest_due_ms = None;
             self.for_each_queue(|_, queue| {
                 earliest_due_ms = earliest_due_ms
@@ -253,7 +253,7 @@ impl GroupWorker {
             });
             let max_sleep = until_due
                 .filter(|_| !self.waiters.is_empty())
-                .map_or(POLL_INTERVAL, |due| due.min(POLL_INTERVAL));
+                .map_or(CHECK_INTERVAL, |due| due.min(CHECK_INTERVAL));
             let mut wake_at = now + max_sleep;
             if !self.waiters.is_empty() {
                 wake_at = wake_at.min(self.next_timeout.max(earliest_timeout_scan));

@@ -1,4 +1,4 @@
-//! Creates a group's dead letters, and tracks which of them are *handled*: replayed or discarded.
+//! Creates a group's dead letters, and tracks which of them are handled.
 //!
 //! The handled dead letters are stored as ranges of queue offsets. The ranges reuse the consumer offset table, which
 //! maps (group, topic, queue id) to an offset: under the reserved `HANDLED_GROUP`, a range's start is stored as the
@@ -21,15 +21,13 @@ use crate::log::PendingChange;
 use crate::log::records::{log_offset, message_in_queue};
 use crate::state::{Change, HANDLED_GROUP, QueueOffsets, Ranges, offset_changes};
 
-use super::Retries;
 use super::send_back::{Attempts, SendBack};
+use super::{LETTER_QUEUE_ID, Retries};
 
 /// The key of the *anchor*, the log offset of the last handled letter. A queue whose messages have all expired may
 /// restart at offset 0, and the old ranges would then hide its new letters. The anchor then no longer matches, which
 /// shows that the ranges are *stale*.
 const ANCHOR_KEY: i32 = i32::MAX;
-/// The broker writes all dead letters to this queue.
-const QUEUE_ID: i32 = 0;
 
 /// A view of one group's dead-letter queue. A request reads only the handled ranges near its offsets, so that a bulk
 /// replay or discard takes linear time.
@@ -55,10 +53,10 @@ impl<'b> DeadLetterQueue<'b> {
         let topic = name::dlq_topic(group);
         let reader = retries.store.reader();
         let end = reader
-            .max_offset(&topic, QUEUE_ID)
+            .max_offset(&topic, LETTER_QUEUE_ID)
             .get()
             .min(ANCHOR_KEY.into());
-        let readable = reader.min_offset(&topic, QUEUE_ID).get().max(0)..end;
+        let readable = reader.min_offset(&topic, LETTER_QUEUE_ID).get().max(0)..end;
         let stored = retries
             .offsets
             .with_queues(HANDLED_GROUP, &topic, |stored| {
@@ -66,13 +64,13 @@ impl<'b> DeadLetterQueue<'b> {
             });
         let last_range = match stored.flatten() {
             Some((last, anchor)) if !last.is_empty() => {
-                let is_same_letter =
-                    match log_offset(&retries.store, &topic, QUEUE_ID, last.end - 1)? {
-                        Some(at) => at == anchor,
-                        // The letter cannot be found, but it may just have been damaged, and left out when the queue was
-                        // archived. So trust the ranges if its offset is still within the queue.
-                        None => readable.contains(&(last.end - 1)),
-                    };
+                let found = log_offset(&retries.store, &topic, LETTER_QUEUE_ID, last.end - 1)?;
+                let is_same_letter = match found {
+                    Some(at) => at == anchor,
+                    // The letter cannot be found, but it may just have been damaged, and left out when the queue was
+                    // archived. So trust the ranges if its offset is still within the queue.
+                    None => readable.contains(&(last.end - 1)),
+                };
                 is_same_letter.then_some(last)
             }
             _ => None,
@@ -112,7 +110,7 @@ impl<'b> DeadLetterQueue<'b> {
         Ranges::from_iter(self.handled_near(among.clone())).gaps(among)
     }
 
-    /// `new` must be unhandled letters. Returns the log offset up to which the change must become durable.
+    /// `new` must contain only unhandled letters. Returns the log offset up to which the change must become durable.
     ///
     /// Usually only the new ranges and the anchor are written. A new range is joined to a stored one that ends where it
     /// starts, but not to one that follows it: adding `5..7` to `0..5, 7..8, 9..10` gives
@@ -129,7 +127,8 @@ impl<'b> DeadLetterQueue<'b> {
             .end()
             .max(self.last_range.as_ref().map_or(0, |last| last.end));
         // -1 matches no log offset.
-        let anchor = log_offset(&retries.store, &self.topic, QUEUE_ID, end - 1)?.unwrap_or(-1);
+        let anchor =
+            log_offset(&retries.store, &self.topic, LETTER_QUEUE_ID, end - 1)?.unwrap_or(-1);
         // Compact if no stored range is valid, or if one has expired. Also compact if a new range fills the gap before
         // the last stored range. A bulk operation fills that gap last, so its touching ranges are merged only once.
         let has_expired = |range: &Range<i64>| range.end <= self.readable.start;
@@ -201,8 +200,8 @@ pub(super) fn is_unhandled(retries: &Retries, group: &str, offset: i64) -> Resul
 type MessagePosition<'p> = (&'p str, i32, i64);
 
 impl Retries {
-    /// A caller that then writes a journal record need only wait for that record to be durable, because it follows the
-    /// letter in the log.
+    /// Makes a message a dead letter. A caller that then writes a journal record need only wait for that record to be
+    /// durable, because the record follows the letter in the log.
     pub(crate) fn dead_letter(
         &self,
         group: &str,
@@ -322,7 +321,7 @@ impl Retries {
         if !rights.is_admin() {
             for offset in unhandled.iter().cloned().flatten() {
                 if let Some(letter) =
-                    message_in_queue(&self.store, &letters.topic, QUEUE_ID, offset)?
+                    message_in_queue(&self.store, &letters.topic, LETTER_QUEUE_ID, offset)?
                 {
                     rights.require(rights.on_message(AccessLevel::Consume, &letter))?;
                 }
@@ -356,7 +355,7 @@ impl Retries {
     ) -> Result<i64, Refusal> {
         let mut sent = Vec::new();
         for offset in offsets.iter().cloned().flatten() {
-            if let Err(refusal) = self.replay(group, (&letters.topic, QUEUE_ID, offset)) {
+            if let Err(refusal) = self.replay(group, (&letters.topic, LETTER_QUEUE_ID, offset)) {
                 // Mark the letters replayed so far, so that repeating the request does not duplicate them.
                 let done = sent.len();
                 letters.mark_handled(sent)?;

@@ -1,5 +1,5 @@
 //! Handles messages that a consumer group has failed to process. A *letter* is a dead letter. It is *handled* once an
-//! operator has replayed or discarded it. A dead-letter topic has a single queue, with id 0.
+//! operator has replayed or discarded it.
 
 mod dead_letters;
 mod recent_letters;
@@ -23,6 +23,9 @@ use crate::statistics::Stats;
 
 pub(crate) use recent_letters::RecentLetters;
 pub(crate) use send_back::{Attempts, SendBack};
+
+/// The id of a dead-letter topic's only queue.
+const LETTER_QUEUE_ID: i32 = 0;
 
 pub(crate) struct Retries {
     pub(crate) config: Arc<Config<BrokerConfig>>,

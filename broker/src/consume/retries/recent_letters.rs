@@ -28,12 +28,10 @@ use crate::log::records::{
     parse_intact_record, read_bytes, scan,
 };
 
-use super::Retries;
 use super::dead_letters::is_unhandled;
+use super::{LETTER_QUEUE_ID, Retries};
 
 const MAX_CACHED_LETTERS: usize = 1024;
-/// The id of the queue that holds the letters in a dead-letter topic.
-const LETTER_QUEUE_ID: i32 = 0;
 /// The most bytes that are read to rebuild a group's cache after a start or a failover.
 const MAX_REBUILD_BYTES: usize = 32 << 20;
 

@@ -21,7 +21,7 @@ use crate::log::records::{
 use crate::metadata::retry_topic_flag;
 use crate::waiting::copy_fits;
 
-use super::Retries;
+use super::{LETTER_QUEUE_ID, Retries};
 
 const READ_WRITE: i32 = perm::READ | perm::WRITE;
 const NO_DELAY: i32 = 0;
@@ -265,7 +265,7 @@ impl Destination {
     fn queue_id(self) -> i32 {
         match self {
             Self::Retry { queue_id, .. } => queue_id,
-            Self::DeadLetter => 0,
+            Self::DeadLetter => LETTER_QUEUE_ID,
         }
     }
 

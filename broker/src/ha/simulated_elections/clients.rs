@@ -59,6 +59,7 @@ pub(super) struct Clients {
     deleted: HashMap<Key, u32>,
     /// Who relies on the lock, and until when.
     holder: Option<(&'static str, i64)>,
+    /// When each client last unlocked.
     unlocked: HashMap<&'static str, i64>,
     /// The state of the tables after each log record, as first seen on any broker. Keyed by the record's (offset,
     /// epoch).
@@ -182,7 +183,6 @@ impl Clients {
 
     pub(super) fn forget_acknowledged(&mut self) {
         self.last_acknowledged.clear();
-
         self.holder = None;
     }
 

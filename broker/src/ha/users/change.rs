@@ -8,7 +8,7 @@
 //! 2. The handler also requires that the change is recent, and that the users have not changed since (`is_repeat`). It
 //!    then succeeds without applying the request again.
 //!
-//! A request has a hash only if tools send it to each broker and it can revoke a right. A request without a hash
+//! Only requests that tools send to each broker, and that can revoke a right, have a hash. A request without one
 //! (`None`) never counts as a repeat.
 
 use std::sync::atomic::Ordering;
@@ -115,8 +115,8 @@ impl Replication {
             if stepped_down.is_cancelled() {
                 return Err(not_master());
             }
-            // Write a journal record that changes nothing. A slave gets the new users before it gets this record, so
-            // the change is durable once the record is.
+            // Write a no-op record. A slave gets the new users before it gets this record, so the change is durable
+            // once the record is.
             writer.write([Change::TopicsVersion(self.topics.version())])?;
             Ok(durability.for_change_ending_at(writer.end()))
         });

@@ -3,14 +3,13 @@
 //! Passwords must stay out of the commit log, so the users are sent separately over the replication connection. Three
 //! rules order them relative to the log:
 //!
-//! 1. The master stores a change in `users.json`, and then appends a *marker* to the log: a record that changes
-//!    nothing.
+//! 1. The master stores a change in `users.json`, and then appends a no-op record to the log.
 //! 2. The master sends a slave the changed users before any data that it has read from the log after the change.
 //! 3. The slave stores the users before it appends or acknowledges that log data.
 //!
-//! So every broker that has the marker has the change. The waits for slaves, the in-sync set and elections therefore
-//! depend only on the log. A slave always replaces all its users by the master's, which also undoes unconfirmed changes
-//! of a former master.
+//! So every broker that has the no-op record has the change. The waits for slaves, the in-sync set and elections
+//! therefore depend only on the log. A slave always replaces all its users by the master's, which also undoes
+//! unconfirmed changes of a former master.
 //!
 //! The *active* users are those that access control enforces.
 

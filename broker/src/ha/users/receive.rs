@@ -147,7 +147,6 @@ impl<'b> UserReceiver<'b> {
         match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::MustFetch => {
                 if let Some(master_users) = self.fetch().await? {
-                    // Fetched users have no revision.
                     let no_revision = 0;
                     may_block(|| {
                         users.replace_with_master_users(

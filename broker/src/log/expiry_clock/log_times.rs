@@ -38,8 +38,8 @@ pub(super) enum Predecessor {
 /// Where this broker's `fileReservedTime` comes from.
 pub(super) struct RetentionOrigin {
     pub(super) predecessor: Predecessor,
-    /// If an admin request has changed `fileReservedTime`, the periods that were in the journal at that time. The
-    /// request takes effect before the journal records it, so these periods are ignored while the journal has them.
+    /// The periods that an admin request has replaced by setting `fileReservedTime`. The request takes effect before
+    /// the journal records it, so these periods are ignored while the journal still has them.
     pub(super) overridden: Option<Vec<RetentionPeriod>>,
 }
 
@@ -81,6 +81,7 @@ impl RetentionOrigin {
                 ..open_period
             });
         }
+        // Drop the periods that extend no retention, or whose part of the log is deleted.
         periods.retain(|period| period.hours > hours && period.end_offset > log.start);
         periods.push(configured);
         periods

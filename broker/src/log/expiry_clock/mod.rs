@@ -166,8 +166,8 @@ impl ExpiryClock {
         let log = self.store.log();
         let offsets = log.min_offset().get()..log.max_offset().get();
         let mut origin = self.retention_origin.lock();
-        // `overridden` holds the periods that an admin request has replaced. Once the journal has other periods, it has
-        // recorded that request. Clear the field then, so that the old periods count if they are ever recorded again.
+        // If the journal no longer has the periods that an admin request has overridden, that request is recorded.
+        // Forget those periods then, so that they count if they are ever recorded again.
         origin.overridden.take_if(|periods| *periods != recorded);
         if !config.is_slave() {
             origin.periods_for_master(&recorded, config.store.file_reserved_time, offsets)

@@ -1,5 +1,5 @@
 //! Once a second, a master writes its retention periods and corrections to the journal, if they differ from the
-//! recorded ones. Without this record, a later master with other settings or another clock could expire messages early.
+//! recorded ones. Otherwise a later master with other settings or another clock could expire messages early.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,9 +79,9 @@ impl Log {
             writer.write([Change::Expiry(edit.clone())])?;
             match edit {
                 ExpiryEdit::Corrections { .. } => {
-                    // While the clock is behind, every new record extends the last correction, including the record
-                    // just written. Recording that extension would extend the correction again, without end. So the
-                    // monitor asks for no new record while the log still ends at this offset.
+                    // While the clock is behind, even the record just written extends the last correction. Recording
+                    // that extension would extend the correction again, without end. So the monitor asks for no new
+                    // record while the log still ends at this offset.
                     self.expiry_clock.monitor.lock().recorded_end = writer.end()
                 }
                 ExpiryEdit::RetentionPeriods(periods) if periods.len() > 1 => tracing::warn!(

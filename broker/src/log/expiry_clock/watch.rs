@@ -30,7 +30,7 @@ const DAY_MS: i64 = 24 * HOUR_MS;
 const TOLERANCE_MS: i64 = 5 * MINUTE_MS;
 /// A clock that stays at its new time for this long is trusted again.
 const PROBATION_MS: i64 = HOUR_MS;
-/// After a downtime longer than this, expiry waits until a name server has sent its time.
+/// After a downtime longer than this, expiry waits until a name server has answered.
 const SHORT_DOWNTIME_MS: i64 = 2 * HOUR_MS;
 /// A longer downtime is implausible, and counts as a step even if the name servers agree, since their clocks may be
 /// wrong too.
@@ -414,7 +414,7 @@ mod tests {
     const WITH_NAME_SERVERS: bool = true;
     const WITHOUT_NAME_SERVERS: bool = false;
     const FIRST_RECORD: std::ops::Range<i64> = 0..1;
-    /// A record that still has this age on a later day has not aged by the clock's jump.
+    /// The age of `FIRST_RECORD` before the clock jumps. A jump must not add to it.
     const AGE_ON_DAY_0_MS: i64 = 7;
 
     fn on_day(day: i64) -> Sample {

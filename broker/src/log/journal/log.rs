@@ -38,6 +38,7 @@ const RESERVE_DIVISOR: i64 = 16;
 /// The host in journal records. Real addresses would needlessly make the records of replicas differ.
 const NO_HOST: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
+/// How far into the log a read goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadLimit {
     Confirmed,
@@ -133,8 +134,7 @@ impl StoreLog {
         store
             .log_store()
             .keep_room((store.log().file_size() / RESERVE_DIVISOR) as usize);
-        // Keep all log files for now. The cleaner must not delete the newest snapshot, and learns its position only
-        // later.
+        // Keep all log files until the cleaner learns where the newest snapshot begins.
         store.cleaner().keep_from(Some(PhysicalOffset(0)));
         let mut gap_file = GapFile::open(root)?;
         if let Some(range) = internal::lost_journal_end(&store) {

@@ -129,8 +129,8 @@ impl<L: JournalLog> Journal<L> {
         Ok(())
     }
 
-    /// Adds a gap if the next record cannot be applied, or if its predecessor was missed. Returns `None` for an
-    /// unusable or `Foreign` record.
+    /// Reads the record at `record_range`. Adds a gap if it cannot be decoded, or if its predecessor was missed.
+    /// Returns `None` for an undecodable or `Foreign` record.
     fn next_record(
         &self,
         state: &mut State,

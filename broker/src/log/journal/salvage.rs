@@ -33,7 +33,7 @@ impl Journal<StoreLog> {
                 .is_none_or(|snapshot| snapshot.is_empty() || gap.at < snapshot.end)
         };
         // The tables already hold what was readable from the newest snapshot on. If that snapshot has a gap, try to
-        // rebuild them from the older one.
+        // rebuild the tables from the previous snapshot.
         let is_snapshot_incomplete =
             gaps.iter().any(is_in_snapshot) && !self.load_older_snapshot(state)?;
         // Without any snapshot, replay all that is left of the log.

@@ -24,7 +24,7 @@ const MIN_CHANGE_BYTES: i64 = 1 << 20;
 /// Slaves cannot delete the log file that holds the newest snapshot, or any later file. So a new snapshot is also due
 /// once the log has grown by this multiple of the last snapshot's size.
 const LOG_PER_SNAPSHOT: i64 = 64;
-/// A batch ends when its estimated size is this many times `max_queues_per_change`. That fills about one record.
+/// A batch ends when its `cost_of` is this many times `max_queues_per_change`. That fills about one record.
 const CHANGES_PER_BATCH: usize = 4;
 /// The size estimate for a change without a list of queues, in units of one queue offset.
 const DEFAULT_CHANGE_COST: usize = 16;
@@ -117,8 +117,7 @@ impl<L: JournalLog> Journal<L> {
 }
 
 impl<L: JournalLog> Writer<'_, L> {
-    /// `file_size` is the size of a commit log file. `blocks_retention` says that the last snapshot keeps expired files
-    /// from being deleted.
+    /// `file_size` is the size of a commit log file. `blocks_retention` says that the last snapshot pins expired files.
     pub(crate) fn is_snapshot_due(&self, file_size: i64, blocks_retention: bool) -> bool {
         let Some(snapshot) = &self.state.snapshot else {
             return false;
@@ -129,8 +128,8 @@ impl<L: JournalLog> Writer<'_, L> {
         // Each line of the condition below is one reason:
         // 1. The changes since the last snapshot are larger than the snapshot.
         // 2. The snapshot keeps old log files from being deleted, here or at the slaves.
-        // 3. The start of the log is deleted, so a new slave needs the queue ends, but none were written with or after
-        //    the last snapshot (`None` compares below any offset).
+        // 3. The start of the log is deleted, so a new slave needs the queue ends. The last snapshot lacks them, and no
+        //    later record has them (`None` compares below any offset).
         self.state.bytes_since_snapshot > len.max(MIN_CHANGE_BYTES)
             || is_in_old_file && (blocks_retention || end - snapshot.end > len * LOG_PER_SNAPSHOT)
             || self.journal.log.start() > 0 && self.state.queue_ends_at < Some(snapshot.start)
@@ -152,8 +151,7 @@ impl<L: JournalLog> Writer<'_, L> {
         &mut self,
         mut pause: impl FnMut(&mut Self),
     ) -> Result<(), Refusal> {
-        // If the tables were not loaded from the journal, the log has no snapshot yet. The first one is written without
-        // pauses.
+        // Tables from outside the journal need a replacing snapshot, which is written without pauses.
         if self.state.source != TableSource::Log {
             return self.ensure_initial_snapshot();
         }

@@ -11,8 +11,7 @@ use super::{Journal, TableSource};
 /// What the journal needs from the commit log's retention: to keep the newest snapshot, and to leave room for the next
 /// one.
 pub(crate) struct RetentionNeeds {
-    /// The commit log range of the newest snapshot. `None` if there is none, or if the tables come from files or from a
-    /// master without a journal (`TableSource::External`).
+    /// The commit log range of the newest snapshot. `None` if there is none, or if the tables are `External`.
     pub(crate) snapshot: Option<Range<i64>>,
     /// Upper bound for the size of the next snapshot, in bytes.
     pub(crate) next_snapshot_len: Option<i64>,
@@ -24,8 +23,9 @@ pub(crate) enum Activity<'j, L> {
     Busy,
     Leading(Writer<'j, L>),
     Following {
-        /// The log offset at which the last journal record that was read ends.
+        /// The end of the last journal record that was read.
         read_to: i64,
+        /// Whether the tables come from the journal, without gaps.
         is_from_log: bool,
     },
 }

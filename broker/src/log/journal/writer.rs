@@ -93,8 +93,7 @@ impl<L: JournalLog> Writer<'_, L> {
     pub(crate) fn ensure_initial_snapshot(&mut self) -> Result<(), Refusal> {
         if self.state.source != TableSource::Log {
             self.journal.refuse_snapshot_without_room()?;
-            // The callback runs between the snapshot's parts. It must not release the lock here: another writer would
-            // find no snapshot yet, and begin a second one.
+            // Keep the lock between the snapshot's batches. Otherwise another writer would begin a second snapshot.
             self.append_snapshot(RecordKind::ReplacingSnapshotEnd, |_| Ok(()))?;
             // The snapshot has the whole state, so earlier gaps, markers and buffered progress no longer matter.
             self.state.gaps.clear();
@@ -148,7 +147,7 @@ impl<L: JournalLog> Writer<'_, L> {
         let changes = commits
             .iter()
             .flat_map(|(group, topic, queues)| offset_changes(group, topic, queues, max_queues));
-        // The tables have this progress and these offsets already, or newer offsets.
+        // The tables already have these changes, and may have newer offsets.
         let should_apply = false;
         if let Err(refusal) =
             self.append_changes(RecordKind::Changes, changes.chain(progress), should_apply)

@@ -85,7 +85,7 @@ pub(crate) fn illegal_message(config: &BrokerConfig) -> Refusal {
     Refusal::new(response::MESSAGE_ILLEGAL, remark)
 }
 
-/// The refusal for a message that was not stored. Its remark ends with the real cause.
+/// The refusal for a message that was not stored. For `MESSAGE_ILLEGAL`, the cause follows the Java broker's text.
 pub(crate) fn append_refusal(store: &Store, config: &BrokerConfig, error: &AppendError) -> Refusal {
     let refusal = Refusal::from_append_error(store, error);
     match refusal.code {

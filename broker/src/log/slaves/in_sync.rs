@@ -35,7 +35,7 @@ const UNAVOIDABLE_SYNCS: u32 = 2;
 /// remove a responsive slave, and shorter than the producers' send timeout of 3 s.
 const MIN_LAG_LIMIT_WITH_ELECTIONS: Duration = Duration::from_millis(2_500);
 
-/// The inputs of a decision, apart from the slaves' acknowledgements.
+/// What `InSync` needs to know besides the slaves' acknowledgements.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SyncInputs {
     /// End of the master's log.
@@ -65,7 +65,7 @@ pub(crate) struct InSync {
     master_since: Duration,
     /// Whether the slaves of the committed set have had `max_lag` to connect to this new master.
     is_connect_grace_over: bool,
-    /// The members whose disks are slow, by `brokerId`.
+    /// The members whose disks are slow.
     slow_broker_ids: Vec<i64>,
     /// How long this master's own fsyncs take, if sends wait for them.
     sync_time: Duration,
@@ -101,7 +101,7 @@ struct SlaveProgress {
     last_ack_time: Duration,
     last_caught_up: Option<Duration>,
     /// A sample of the master's log end, and its time. Under steady load a slave may never reach the current end, so
-    /// its lag is measured against this sample. Once the slave reaches the sampled offset, it counts as caught up at
+    /// its lag is measured against this sample. Once the slave reaches the sampled offset, `last_caught_up` advances to
     /// the sampled time, and a new sample is taken.
     catch_up_target: (i64, Duration),
     keeps_up: bool,

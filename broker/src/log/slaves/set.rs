@@ -250,7 +250,7 @@ impl ReplicationGate {
         })
     }
 
-    /// Renews the lease from a slave that has acknowledged the frame sent at `sent_ms` (since this machine booted).
+    /// Renews the lease from a slave that has acknowledged the frame sent at `sent_ms`, on the `boot_time` clock.
     pub(crate) fn renew_lease(&mut self, member: Member, sent_ms: i64) {
         let sent = Duration::from_millis(u64::try_from(sent_ms).unwrap_or(0));
         self.leases
@@ -275,9 +275,8 @@ impl ReplicationGate {
         &mut self.in_sync
     }
 
-    /// Whether sends are completed by this gate's `replicated_offset`. They are if there is a mini-MQ slave to wait
-    /// for, or if sends need no slave. Otherwise they are completed by the acknowledgements of a RocketMQ slave, which
-    /// is never in the in-sync set.
+    /// True if there is a mini-MQ slave to wait for, or if sends need no slave. Sends then wait for this gate's
+    /// `replicated_offset`. Otherwise they wait for a RocketMQ slave, which is never in the in-sync set.
     pub(crate) fn decides_send_completion(&self) -> bool {
         !self.in_sync.is_alone() || self.needs_no_slave()
     }

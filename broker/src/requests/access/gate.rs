@@ -91,7 +91,7 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
         let caller = control
             .identify_sdk(code, &sdk, source.peer)
             .map_err(|denied| Refusal::from(denied).with_kind(RefusalKind::Unauthenticated))?;
-        // A gRPC client's signature does not cover the request's content, so it is accepted only for certain codes.
+        // A gRPC client's signature does not cover the request's content, so only certain codes accept that signature.
         if !Trait::ForSdks.applies_to(code) {
             let why = AclError::WrongSignature(caller.name().to_owned());
             return Err(control.refuse(&caller, why).into());

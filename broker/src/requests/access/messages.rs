@@ -50,8 +50,8 @@ pub(super) fn require(
         request::CONSUMER_SEND_MSG_BACK => {
             let header: ConsumerSendMsgBackRequest<'_> = command.header()?;
             let message = read_message(broker, command, header.offset)?;
-            // The check below uses the destination of a delayed or half message. But a message that still waits in a
-            // system topic cannot have been consumed, so also require the right on the topic that stores the record.
+            // For a waiting message, `rights.on_message` below checks only the destination topic. But no consumer can
+            // have got such a message yet, so also require the right on the system topic that stores the record.
             rights.require([level.on_topic(message.topic())])?;
             message
         }
@@ -170,7 +170,7 @@ fn is_in_its_queue(broker: &Broker, message: &MessageView) -> Result<bool, Refus
     let mut bytes = Vec::new();
     let is_in_memory =
         queue.is_some_and(|queue| queue.read(offset, 1, &mut bytes, Blocking::Refused).is_ok());
-    // Try the entry in memory first. If it does not match, look it up again, on the disk or in the archive.
+    // Unless the entry in memory points to this record, read the entry from the disk or the archive.
     let log_offset_in_queue = match entries(&bytes)
         .next()
         .filter(|entry| is_in_memory && entry.physical_offset == at)

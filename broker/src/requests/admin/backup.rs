@@ -38,8 +38,8 @@ fn range_to_copy(broker: &Broker) -> Result<CopyRange, Refusal> {
         broker.log.writer()?.ensure_initial_snapshot()?;
     }
     let log = broker.store.log();
-    // Read in this order, so that the range contains the newest snapshot even if files are deleted or a snapshot is
-    // written meanwhile.
+    // Keep the order of these four reads, so that the range contains the newest snapshot even if files are deleted or a
+    // snapshot is written meanwhile.
     let time = broker.clock.now_ms();
     let first = log.min_offset().get().max(0);
     let has_snapshot = broker.log.journal.has_snapshot();
@@ -153,8 +153,8 @@ pub(crate) fn follow(broker: &Arc<Broker>, request: &Command) -> Handled {
         .and_then(|access| access.users().ok());
     range.users = users.map(|users| format!("{:?}", users.catalog_version()));
     let answer = success(request).with_ext(RANGE_FIELD, &String::from_utf8_lossy(&range.to_wire()));
-    // The standby needs a new queue list only if its copy is missing or begins before this log, or if a topic was
-    // deleted.
+    // The standby needs a new queue list only if it has no copy of the log, if its copy begins before `first`, or if a
+    // topic was deleted.
     if report.first >= Some(first) && report.deletions == range.deletions {
         return Ok(answer);
     }

@@ -53,7 +53,7 @@ pub(crate) fn clean_unused_topics(broker: &Arc<Broker>, request: &Command) -> Ha
     Ok(success(request))
 }
 
-/// Deletes through the journal, and holds its writer to keep topics from being created meanwhile. The journal
+/// Holds the journal's writer from the search to the deletion, so that no topic is created in between. The journal
 /// replicates the deletions, so master and slaves agree on the queue offsets if a topic is recreated later.
 fn delete_unused_topics(broker: &Broker) -> Result<Vec<Box<str>>, Refusal> {
     let mut writer = broker.log.writer()?;

@@ -190,8 +190,8 @@ fn update_locally(
 fn check_changes(broker: &Broker, requested: &PropertiesFile) -> Result<(), String> {
     let before = broker.config.to_arc();
     let mut after = BrokerConfig::clone(&before);
-    // `local` is the configuration without the overlay. It must be valid too, because the next start validates it
-    // before it has fetched the overlay.
+    // `local` is the configuration without the overlay. It must be valid too, because a starting broker validates it
+    // before fetching the overlay.
     let mut local = broker.config.with_overlay(&[]);
     for entry in requested.entries() {
         let _ = after.set(entry.key, entry.value, Reading::RunTime);

@@ -44,8 +44,7 @@ fn add_progress(
 ) {
     let counts_losses = !is_offline_and_unsubscribed(broker, group, topic);
     for queue_id in 0..queues {
-        // The backlog leaves out messages that were deleted before the group consumed them, so count those as lost
-        // first.
+        // The backlog leaves out messages that were deleted before the group consumed them. Record them as lost.
         if counts_losses {
             broker
                 .positions

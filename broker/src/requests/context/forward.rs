@@ -10,7 +10,7 @@
 //!
 //! For each request that needs a master, the handler asks `should_forward` and then calls `push`. At the end of the
 //! socket read, `forward_all` sends the collected requests. If no master accepts them yet, it retries for up to
-//! `Timings::master_wait`, the *hold* time.
+//! `Timings::master_wait`.
 
 use std::time::Duration;
 
@@ -25,9 +25,9 @@ use super::client_fields::{Signing, wrap_forwarded};
 use crate::base::{Refusal, boot_time};
 use crate::services::Broker;
 
-/// Requests are refused without waiting after this many hold times, counted from the start of a handover or from when
-/// an elected master became unreachable. Producers then have time to try another broker.
-const HOLDS_PER_HANDOVER: u32 = 2;
+/// Once a handover has lasted, or an elected master has been unreachable, for this many times `Timings::master_wait`,
+/// requests no longer wait for a master. Producers then have time to try another broker.
+const MAX_MASTER_WAITS: u32 = 2;
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout of a forwarded request. The new master may have to wait for its slaves.
@@ -76,15 +76,15 @@ impl ForwardQueue {
         answers: &mut Answers<'_>,
     ) -> Vec<Command> {
         let mut pending = std::mem::take(&mut self.requests);
-        // Two former masters must not pass a request back and forth.
+        // Forward no request a second time, or two former masters could pass it back and forth.
         let already_forwarded: Vec<Command> = pending
             .extract_if(.., |request| was_forwarded(request))
             .collect();
         let handover_start = broker.forwarding.last_window_start();
-        let hold = broker.timings.master_wait;
-        let mut deadline = boot_time() + hold;
+        let master_wait = broker.timings.master_wait;
+        let mut deadline = boot_time() + master_wait;
         if !is_slave_of_elected_master(broker) {
-            deadline = deadline.min(handover_start + hold * HOLDS_PER_HANDOVER);
+            deadline = deadline.min(handover_start + master_wait * MAX_MASTER_WAITS);
         }
         while !pending.is_empty() {
             let is_last_attempt = boot_time() >= deadline || broker.stopping.is_cancelled();
@@ -140,7 +140,7 @@ fn is_slave_of_elected_master(broker: &Broker) -> bool {
         && broker.role.uses_elections()
         // A master of an earlier release would not check the client's rights on a forwarded request.
         && !broker.master.skips_forwarded_permission_checks()
-        && broker.master.unreachable_for() < broker.timings.master_wait * HOLDS_PER_HANDOVER
+        && broker.master.unreachable_for() < broker.timings.master_wait * MAX_MASTER_WAITS
 }
 
 /// How many requests may be forwarded together: up to and including the first that removes messages. If that request
@@ -163,8 +163,8 @@ fn refuse(requests: impl Iterator<Item = Command>, answers: &mut Answers<'_>) {
     }
 }
 
-/// Whether the request has the `FORWARDED` marker. `ext.contains` cannot be used: the marker's value is empty, and
-/// binary headers treat empty values as absent.
+/// Whether the request has the field `FORWARDED`. `ext.contains` cannot be used: the field's value is empty, and binary
+/// headers treat empty values as absent.
 fn was_forwarded(request: &Command) -> bool {
     request.ext.iter().any(|(key, _)| key == FORWARDED)
 }

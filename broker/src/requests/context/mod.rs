@@ -241,13 +241,13 @@ impl RequestContext<'_, '_> {
         Ok(())
     }
 
-    /// The body of `run_blocking`. It is not generic, to avoid compiling its async task and its blocking task again for
-    /// each of some fifty handlers.
+    /// The body of `run_blocking`. It is not generic, so that it is compiled once and not for each of some fifty
+    /// handlers.
     fn run_blocking_boxed(&mut self, request: Command, work: BlockingWork) -> Result<(), Refusal> {
         let semaphore = permits::semaphore_for(self.broker, &request);
         let reserved_bytes = reserve_request_bytes(self.broker, &request)?;
-        // If the request purges or deletes a deduplicated topic, this guard holds back the connection's later sends to
-        // that topic, so that they do not overtake it.
+        // If the request removes messages of a deduplicated topic, this guard keeps the connection's later sends to
+        // that topic from overtaking the request.
         let removal_guard = self
             .session
             .sends

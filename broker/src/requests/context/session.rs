@@ -26,13 +26,13 @@ pub(crate) struct Session {
     /// Requests of the current read that wait until the broker has caught up with the catalog. `None` if the broker has
     /// caught up.
     pub(crate) awaiting_catalog: Option<Vec<Command>>,
-    /// Requests that this broker, as a former master, forwards to the new master.
+    /// Requests that this broker forwards to its master.
     pub(crate) forwarded: ForwardQueue,
     /// Cached handles of the counters that this connection's pulls update.
     pub(crate) pull_stats: GetCache,
     /// What the client has pulled and looked up in each queue.
     pub(crate) reads: ConnectionReads,
-    /// Measures how long the stages of some socket reads take.
+    /// Times the processing stages for a sample of the socket reads.
     pub(crate) timer: ReadTimer,
     /// Whether the client uses the VIP port, which does not serve pulls.
     pub(crate) vip: bool,

@@ -15,7 +15,7 @@ use crate::base::Identity;
 use crate::clients::{ClientRegistry, Member};
 use crate::transaction::{Asker, Producers, real_queue};
 
-/// How many producers are tried, until a check can be sent to one.
+/// A check that cannot be sent goes to the next producer. At most this many producers are tried.
 const MAX_ATTEMPTS: usize = 3;
 
 pub(crate) struct ConnectedProducers {

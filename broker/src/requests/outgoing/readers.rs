@@ -1,5 +1,5 @@
 //! Finds the *readers* of each topic, the groups that consume it at other broker sets. Unlike a new group, a reader
-//! must start this set's queues at the beginning (see `consume/positions/new_sets.rs`). The task runs *discovery
+//! must consume this set's queues from the beginning (see `consume/positions/new_sets.rs`). The task runs *discovery
 //! rounds*:
 //!
 //! 1. `find_sets` gets the other broker sets from the name servers.
@@ -103,8 +103,8 @@ pub(crate) fn adopt_readers(
     broker: Arc<Broker>,
     peers: Arc<dyn Peers>,
 ) -> impl Future<Output = ()> {
-    // `Some` marks the task as running. Set it now, so that requests that arrive before the future is first polled also
-    // wait for a round.
+    // `Some` marks the task as running. Set it outside the future, so that requests that arrive before its first poll
+    // also wait for a round.
     broker
         .positions
         .new_sets

@@ -105,8 +105,7 @@ fn due_ms(broker: &Broker, record: &MessageView) -> Option<i64> {
     }
 }
 
-/// The state that a record in a group's retry or dead-letter topic implies. A replayed dead letter counts as discarded
-/// here; its newer copy has the real state.
+/// A replayed dead letter counts as discarded here; its newer copy has the real state.
 fn state_of_retry_or_dead_letter(
     broker: &Broker,
     group: &str,

@@ -79,7 +79,7 @@ impl PendingAcks {
         }
     }
 
-    /// The caller must already have called `DeferredAnswers::promise` for this send.
+    /// The caller must already have marked this send as in flight, with `DeferredAnswers::promise`.
     #[inline]
     pub(super) fn push(&mut self, stored: StoredSend) {
         self.end_offset = stored.receipt.end.max(self.end_offset);

@@ -1,5 +1,5 @@
 //! Decides whether each send of a connection is answered at once, answered after a wait, forwarded to the master, or
-//! parked until its topic's deduplication window is loaded.
+//! parked.
 
 use std::sync::Arc;
 

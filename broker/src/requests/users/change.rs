@@ -42,7 +42,7 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) fn change(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Refusal> {
     let address = cx.session.source();
     if cx.broker.config.get().is_slave() {
-        // A slave's waits for its master use the concurrency limit of `Peer::Slaves`.
+        // The slave waits for its master, but that wait shares the concurrency limit of `Peer::Slaves`.
         return cx.run_awaiting_peer(Peer::Slaves, command, move |broker, request| {
             let change = ClientChange {
                 broker,
@@ -106,8 +106,8 @@ pub(crate) fn may_be_repeat(broker: &Broker, request: &Command) -> bool {
     users.is_some_and(|users| repeat_hash(request).is_some_and(|hash| users.was_changed_by(hash)))
 }
 
-/// The hash that identifies a repeat. Only the requests listed here need one, because tools send them to each member,
-/// and they can revoke the sender's own rights.
+/// The hash that identifies a repeat. A request needs one only if tools send it to each member, and it can revoke its
+/// sender's own rights.
 fn repeat_hash(request: &Command) -> Option<RequestHash> {
     if !matches!(
         request.code,
@@ -129,6 +129,7 @@ fn repeat_hash(request: &Command) -> Option<RequestHash> {
 struct ClientChange<'a> {
     broker: &'a Arc<Broker>,
     request: &'a Command,
+    /// The client's address, also if a slave has forwarded the request.
     address: Source,
 }
 

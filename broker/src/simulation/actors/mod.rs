@@ -78,7 +78,7 @@ pub(super) struct ActorState {
     users: Vec<users::UserState>,
 }
 
-/// Picks a random subset of the actors for one seed. Each is repeated according to its weight.
+/// Picks a random subset of the actors for one seed. Each is listed as many times as its frequency in `ALL` says.
 pub(super) fn choose(rng: &mut Rng) -> Vec<Actor> {
     let used = ALL.iter().filter(|_| rng.u8(..3) > 0);
     used.flat_map(|(actor, weight)| std::iter::repeat_n(*actor, *weight))

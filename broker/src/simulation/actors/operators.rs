@@ -47,7 +47,7 @@ pub(super) struct OperatorState {
     possible_values: BTreeMap<&'static str, Vec<i64>>,
 }
 
-/// `setting` is an arbitrary value that can be read back.
+/// Creates or updates a group. `setting` is an arbitrary value that can be read back.
 pub(in crate::simulation) fn group_request(name: &str, setting: i64) -> Command {
     let group = SubscriptionGroupConfig {
         retry_max_times: RETRIES,
@@ -67,7 +67,7 @@ impl Client {
             .try_for_each(|answer| answer.ok().map(drop))
     }
 
-    /// The topic gets as many read queues as it has ever had write queues, so their number never decreases.
+    /// The read queue count is the highest write queue count so far, so it never decreases.
     fn topic_request(&self, topic: &'static str, write_queues: i32) -> Command {
         let mut model = self.model.get();
         let counts = model
@@ -187,7 +187,7 @@ impl Client {
     }
 }
 
-/// Does nothing if the set is set up, or if another actor is changing topics.
+/// Does nothing if the topics and groups are already set up, or if another actor is changing topics.
 pub(super) async fn set_up(client: Client) -> Option<()> {
     let _guard = client
         .try_lock("topics")

@@ -22,7 +22,7 @@ use crate::simulation::scenario::Selector;
 pub(super) const PRODUCER_GROUP: &str = "Producers";
 pub(super) const NO_DELAY_MS: i64 = 0;
 
-/// The content of a message, which every attempt to send it uses.
+/// The content of a message, which is the same in every attempt to send it.
 #[derive(Clone)]
 pub(super) struct Draft {
     /// The message's index in the model.
@@ -261,7 +261,7 @@ pub(super) async fn send_and_recall(mut client: Client) -> Option<()> {
         }
     }
     client.pause_up_to(4_000).await;
-    // Keep an open connection even after a failover, because a former master forwards requests to its successor.
+    // Stay on the old connection even after a failover: a former master forwards requests to its successor.
     if client.connection.is_closed() {
         client = client.reconnect().await?;
     }

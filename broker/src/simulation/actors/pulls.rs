@@ -182,7 +182,7 @@ impl Client {
             Resume::AtStoredOffset => self.start_offset(reader).await?,
             Resume::FromMemory => {
                 let offset = *self.model.get().actor_state.running_offsets.get(&queue)?;
-                // Send a consumer's periodic commit. It is one-way, so the broker does not take it for a tool's.
+                // Only consumers send one-way commits, so this one shows the broker that the client is not a tool.
                 self.oneway(reader.commit_request(offset))?;
                 offset
             }

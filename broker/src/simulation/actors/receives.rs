@@ -31,7 +31,7 @@ use super::ConsumeStyle;
 
 /// How long after its poll time a receive may be answered: the second that a proxy allows, plus one simulation tick.
 const PROXY_DEADLINE_SLACK_MS: i64 = 1_000 + QUIET_TICK.as_millis() as i64;
-/// The slack that direct clients allow. Only an ordered delivery may use it, to wait for the slaves.
+/// The same for clients without a proxy. Only an ordered delivery may be this late, because it waits for the slaves.
 const DIRECT_DEADLINE_SLACK_MS: i64 = 10_000;
 /// The invisible time for reliable consumers, and for messages that the broker renews automatically.
 const LONG_INVISIBLE_MS: i64 = 2_000;
@@ -84,7 +84,7 @@ struct Consumer {
 }
 
 struct Delivery {
-    message_index: usize,
+    message_number: usize,
     key: DeliveryKey,
     handle: ReceiptHandle<'static>,
 }
@@ -219,7 +219,7 @@ impl Client {
         let records = Vec::from_iter(split_records(answer.body.clone()).map(Result::unwrap));
         consumer.check_batch(&records, purged_below);
         let deliveries = records.iter().map(|record| {
-            let message_index = self.model.get().record_delivery(group, record);
+            let message_number = self.model.get().record_delivery(group, record);
             let key = DeliveryKey {
                 group,
                 log_offset: record.physical_offset(),
@@ -251,7 +251,7 @@ impl Client {
                 offset: record.queue_offset(),
             };
             Delivery {
-                message_index,
+                message_number,
                 key,
                 handle,
             }
@@ -347,7 +347,7 @@ impl Client {
         self.release_lease(&delivery);
         self.model
             .get()
-            .consumption_mut(consumer.group, delivery.message_index)
+            .consumption_mut(consumer.group, delivery.message_number)
             .is_finished = true;
         let answer = self
             .call(consumer.request_for_handle(request::ACK_MESSAGE, &delivery.handle))

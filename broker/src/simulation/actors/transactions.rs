@@ -58,8 +58,8 @@ impl Client {
         let number = draft.number;
         let index = {
             let message = &mut self.model.get().messages[number];
-            // Without a due time, the model forbids the message's delivery. So its first transaction clears that time,
-            // and `record_decision` sets it at the first commit.
+            // The model forbids the delivery of a message without a due time. So the message's first transaction clears
+            // the due time, and `record_decision` sets it at the first commit.
             if message.transaction_will_commit.is_empty() {
                 message.due_ms = None;
             }

@@ -32,7 +32,7 @@ pub(super) enum ReadOutcome {
 #[derive(Debug)]
 pub(super) struct Message {
     pub(super) position: Position,
-    /// By `time_with_jumps_ms`.
+    /// On the clock of `time_with_jumps_ms`.
     sent_ms: i64,
     /// When the message became eligible for expiry, by [`now_ms`]. The grace period, in which expired messages can
     /// still be recovered, runs on that clock too.

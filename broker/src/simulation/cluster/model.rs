@@ -190,8 +190,8 @@ impl ClusterModel {
         let must_be_applied = writes.clone().filter(|write| {
             write.attempt.is_acknowledged_before(horizon_ms) && !self.may_be_lost(write)
         });
-        // The last write that must be applied overwrites all writes that ended before it began. Without such a write,
-        // the setting may also still be unset.
+        // Of the writes that must be applied, the one that started last overwrites all writes that ended before its
+        // start. If no write must be applied, the setting may also still be unset.
         let last_started_ms = must_be_applied.map(|write| write.attempt.started_ms).max();
         writes
             .filter(|write| Some(write.attempt.ended_ms) >= last_started_ms)
@@ -224,7 +224,7 @@ impl ClusterModel {
     }
 
     /// Whether an acknowledged deletion began after the message was acknowledged, and the message's set cannot have
-    /// ignored it.
+    /// ignored that deletion.
     pub(super) fn must_be_gone(&self, message: &Message) -> bool {
         self.deletions_of(message)
             .any(|Deletion { set, attempt, .. }| {

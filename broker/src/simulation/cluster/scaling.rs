@@ -35,8 +35,7 @@ const READER: QueueReader<'static> = QueueReader {
     topic: TOPIC,
     queue_id: 0,
 };
-/// Maximum duration of a transaction. With this value, most transactions outlast the broker's transaction check
-/// interval.
+/// Maximum duration of a transaction. Most transactions thus outlast the broker's check interval.
 const MAX_OPEN_MS: i64 = 30_000;
 const MAX_DELAY_MS: i64 = 15_000;
 

@@ -1,6 +1,6 @@
 //! The settings workload of the cluster simulation. For each kind of entry in the catalog, it picks one `Setting` and
 //! treats it as a register that holds a number. Simulated operators write a setting through any broker, read it from
-//! any other, and check the value against the history of writes.
+//! any other, and check the value against the history of writes. The parent module defines *horizon* and *term*.
 
 use futures_util::future::join_all;
 use minimq_common::properties_file::PropertiesFile;
@@ -356,10 +356,9 @@ impl Operator {
         values
     }
 
-    /// Panics unless the history of writes allows a read to return `value`. The broker must show all writes that were
-    /// acknowledged before a certain time, its *horizon*.
+    /// Panics unless the history of writes and the broker's horizon allow a read to return `value`.
     ///
-    /// `term` is the broker's term in its role when the read started. If that term has ended, no write has to show.
+    /// `term` is the broker's term when the read started. If that term has ended, no write has to be visible.
     pub(super) fn check(&self, setting: Setting, value: i64, term: Option<RoleTerm>) {
         let (model, node) = (self.model.get(), self.client.node());
         let possible = model.possible_values(setting, model.horizon_ms(node, term));

@@ -62,6 +62,7 @@ pub enum Appended {
 /// Who wakes the background threads that wait for new records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notify {
+    /// The append itself.
     Now,
     /// The caller, soon after the append.
     ByCaller,
@@ -100,7 +101,7 @@ pub(crate) struct Appender {
     timer_may_use_reserve: AtomicBool,
     state: Mutex<State>,
     started: Instant,
-    /// The [`Appender::uptime_ms`] at which the lock was taken; 0 while it is free.
+    /// The [`Appender::uptime_ms`] at which the append lock was taken; 0 while it is free.
     locked_since_ms: AtomicI64,
 }
 
@@ -282,8 +283,9 @@ impl Appender {
             .then_some(locked_at);
 
         let first_outcome = outcomes.len();
-        // `bytes` is the length of the stored records. The other three count messages.
-        let (mut done, mut stored, mut bytes, mut refused) = (0, 0, 0, 0);
+        // Counts of messages.
+        let (mut done, mut stored, mut refused) = (0, 0, 0);
+        let mut bytes = 0;
         let mut has_room = true;
         while let Some(count) = messages_in_first_unit(messages.get(done..).unwrap_or_default()) {
             let range = done..done + count;
@@ -624,8 +626,8 @@ enum UnitOutcome {
     NoRoom,
 }
 
-/// Drops the unit's seals, which are optional, if its records would not fit into one file. Returns the records' total
-/// length.
+/// Drops the seals, which are optional, if the unit's records would not fit into one file with them. Returns the
+/// records' total length.
 fn fit_unit_to_file(unit: &mut [PreparedMessage], file_size: usize) -> usize {
     let len = |unit: &[PreparedMessage]| unit.iter().map(|prepared| prepared.len).sum::<usize>();
     if len(unit) + BLANK_LEN > file_size {

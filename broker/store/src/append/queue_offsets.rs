@@ -103,7 +103,7 @@ impl QueueOffsets {
         queues.filter(|(_, next)| *next > 0)
     }
 
-    /// Sets the queue's next offset to the one after `record`, which is a lower one if the topic was deleted and
+    /// Sets the queue's next offset to the one after `record`. This lowers the offset if the topic was deleted and
     /// created again.
     pub(crate) fn advance_past(&mut self, record: &RecordRef<'_>) {
         if has_queue_offset(record.sys_flag()) {

@@ -45,7 +45,7 @@ pub enum ReplicaAppended {
 }
 
 impl ReplicaAppended {
-    /// Turns the results that mean a wrong offset `at` into an error.
+    /// `WrongPlace` and `CrossesFile` become an error. `at` is the offset of the attempted append.
     fn into_result(self, at: PhysicalOffset) -> Result<Appended, ReplicaError> {
         match self {
             Self::All { .. } => Ok(Appended::All),
@@ -190,8 +190,8 @@ impl Appender {
         Ok(Appended::All)
     }
 
-    /// Appends bytes of one file that are damaged in the master's log too. Their range is added to `damage` before a
-    /// reader can see them.
+    /// Appends a range that is damaged in the master's log, and lies within one file. The range is added to `damage`
+    /// before a reader can see it.
     pub(crate) fn append_hole(
         &self,
         at: PhysicalOffset,

@@ -149,8 +149,8 @@ impl CommitLog {
         readable.min(PhysicalOffset(self.dispatch_cap.load(Ordering::Acquire)))
     }
 
-    /// Notifies `grown` if the dispatch limit is now beyond `old_bound`. That limit is the lower of two bounds: the
-    /// readable end and the cap. `old_bound` is the former value of the one that the caller has just changed.
+    /// The dispatch limit is the lower of two bounds: the readable end and the cap. The caller has just changed one of
+    /// them from `old_bound`. Notifies `grown` if the limit is now beyond that value.
     fn notify_if_limit_passes(&self, old_bound: i64) {
         // If two threads raise the two bounds at once, this fence lets at least one of them see both changes.
         fence(Ordering::SeqCst);
@@ -202,7 +202,7 @@ impl CommitLog {
         }
     }
 
-    /// Whether the flush thread is notified after each append. Otherwise it checks the log regularly.
+    /// Sets whether the flush thread is notified after each append. Otherwise it checks the log regularly.
     pub(crate) fn set_flush_on_append(&self, on: bool) {
         self.flush_on_append.store(on, Ordering::Relaxed);
     }
@@ -463,7 +463,7 @@ impl CommitLog {
     /// Moves the start of the hot window forward, and releases the mapped pages before it.
     ///
     /// Keeping the whole log mapped would make pulls of old messages about a quarter cheaper. But a disk error would
-    /// then end the process, and a thread that read an evicted page would stall all its connections.
+    /// then end the process (`SIGBUS`), and a page fault would stall all connections of the reading thread.
     pub(crate) fn evict_old_pages(&self) {
         let old_start = self.hot_from.load(Ordering::Acquire);
         let new_start = self

@@ -19,7 +19,7 @@
 //! Syncing zeros in the current file would delay its flushes. So a file is zeroed and synced while it is still the
 //! spare. The current file is zeroed only if it is the first since startup, or if appends overtake the zeroing.
 //!
-//! The thread for pages also evicts old ones, see `CommitLog::evict_old_pages`.
+//! The page thread also evicts old pages, see `CommitLog::evict_old_pages`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ use crate::thread;
 
 /// Pages are prepared in steps of this many bytes.
 const STEP: i64 = 1 << 20;
-/// Every step ends at a multiple of this, which is the size of one write of zeros ([`io::write_zeros`]). The system
+/// Every step ends at a multiple of this, which is the size of one write of zeros ([`io::write_zeros`]). The kernel
 /// then allocates, writes back and maps the memory in pieces of that size.
 const STEP_ALIGNMENT: i64 = io::ZEROS_LEN as i64;
 /// As [`STEP`], but for `SYNC_FLUSH`, where each step is synced. A flush may have to wait behind a whole step.

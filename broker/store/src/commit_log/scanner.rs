@@ -61,7 +61,7 @@ pub struct LogScanner {
 enum Source {
     /// The open log, up to its published end.
     Log(Arc<CommitLog>),
-    /// The files of a log, which need not be open. Bytes that cannot be read count as zeros.
+    /// The files of a log whose store need not be open. Bytes that cannot be read count as zeros.
     Files(Arc<Vec<Arc<LogFile>>>),
 }
 
@@ -304,8 +304,8 @@ pub(crate) fn classify(bytes: &[u8], at: i64, file_end: i64, verify: VerifyBody)
             Step::Nothing { reason, size: None }
         }
         Verdict::Whole(record) => check_offset(record, at),
-        // Accept the record although the parser objects to its properties. They do not look like an incomplete write,
-        // and a producer may have put NUL bytes in them.
+        // Accept the record although the parser objects to its properties. They do not look like a torn write, and a
+        // producer may have put NUL bytes in them.
         Verdict::Damaged {
             record: Some(record),
             damage: Damage::Properties(soundness),

@@ -157,9 +157,9 @@ impl ConsumeQueue {
         Ok(first > listed_first && self.entry(first)?.is_some_and(log_may_have_earlier))
     }
 
-    /// Adds fillers at the offsets of the queue's last messages. Recovery ends with this if those messages may have
-    /// been in a damaged range of the log. Otherwise new messages would reuse their offsets, and consumers that are
-    /// already past those offsets would skip the new messages.
+    /// Adds fillers at the offsets of the queue's last messages. Recovery calls this last, if those messages may have
+    /// been in a damaged range of the log. Without the fillers, new messages would reuse the offsets, and consumers
+    /// that are already past them would skip the new messages.
     ///
     /// `listed_next` is the queue's end according to the queue list, or 0 to go by the queue's files alone.
     pub(super) fn restore_end(&self, listed_next: i64) -> Result<(), StoreError> {

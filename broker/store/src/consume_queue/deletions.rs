@@ -56,7 +56,7 @@ impl Deletions {
         on_disk: QueueIdsByTopic,
     ) -> Self {
         let mut known = on_disk;
-        // A lost queue is listed, but its entries are missing. It is to be rebuilt, not treated as deleted.
+        // A lost queue is to be rebuilt, not treated as deleted.
         for lost in queue_list.lost() {
             let queues = known.entry(lost.topic.as_str().into()).or_default();
             queues.insert(lost.queue_id);

@@ -27,7 +27,7 @@ pub(super) fn try_for_each<T: Sync>(
         std::iter::from_fn(|| items.get(next.fetch_add(1, Ordering::Relaxed))).try_for_each(&work)
     };
     thread::scope(|scope| {
-        // The caller's thread is number 0. If another thread cannot be started, the rest do its share.
+        // Count from 1, because the caller's thread works too. If a thread cannot be started, the others do its share.
         let threads: Vec<_> = (1..MAX_THREADS.min(items.len() / MIN_ITEMS_PER_THREAD))
             .filter_map(|_| thread::Builder::new().spawn_scoped(scope, run).ok())
             .collect();

@@ -100,7 +100,7 @@ pub(super) struct Writer {
     next: i64,
     /// The entries below this queue offset are written to the files.
     pub(super) written: i64,
-    /// End of the last record with an entry, in the commit log.
+    /// The log offset after the last record that has an entry.
     pub(super) physical_end: i64,
     /// As `physical_end`, but ignoring damaged records, which get only a filler.
     message_end: i64,
@@ -121,8 +121,8 @@ pub(super) struct Writer {
     /// Whether an entry was added since the last call of `ConsumeQueue::release_idle_memory`.
     recently_used: bool,
     pub(super) deleted: bool,
-    /// Rises whenever the queue is truncated or reset. An operation that releases the lock midway, such as a flush,
-    /// compares the generation afterwards to detect a stale result.
+    /// An operation that releases the lock midway, such as a flush, compares the generation afterwards to detect a
+    /// stale result.
     pub(super) generation: u64,
 }
 
@@ -472,7 +472,7 @@ impl ConsumeQueue {
         self.tail.lock().from
     }
 
-    /// Appends these entries to `out`. Returns false, and copies nothing, unless all are in memory.
+    /// Appends the entries at these offsets to `out`. Returns false, and copies nothing, unless all are in memory.
     pub(super) fn copy_from_tail(&self, queue_offsets: Range<i64>, out: &mut Vec<u8>) -> bool {
         self.tail
             .lock()
@@ -626,8 +626,8 @@ impl ConsumeQueue {
         Ok(writer.flush_point())
     }
 
-    /// Marks the queue as flushed, so that the next flush skips it, unless recovery has added entries. Recovery calls
-    /// this once the files are synced.
+    /// Recovery calls this once the files are synced, so that the next flush skips the queue. Does nothing if recovery
+    /// has added entries.
     pub(super) fn set_flushed_if_unchanged(&self) {
         let writer = self.writer.lock();
         if !writer.recently_used && writer.written == writer.next {

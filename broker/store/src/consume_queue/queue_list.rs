@@ -365,13 +365,13 @@ impl QueueList {
             ));
         }
         // A queue is empty because it was deleted or because its messages have expired. While a deletion is listed, the
-        // log starts before it, so no message of the recreated topic has expired. An empty queue must then belong to
-        // the deleted topic.
+        // log starts before the deletion, so no message of the recreated topic has expired. An empty queue must then
+        // belong to the deleted topic.
         (!self.deleted.read().contains_key(topic))
             .then(|| format!("{topic}\t{id}\t{next_offset}\t{EMPTY}\n"))
     }
 
-    /// Leaves the file alone if it already has this content.
+    /// Writes the file, unless its content would not change.
     pub(super) fn write(
         &mut self,
         disk: &dyn Disk,

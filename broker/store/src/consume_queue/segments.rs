@@ -394,7 +394,7 @@ impl Segments {
         Ok(())
     }
 
-    /// Syncs the queue's folder and the two above it (that of its topic, and that of all topics), which may be new.
+    /// Syncs the queue's folder, its topic's folder and the folder of all topics, because each may be new.
     fn sync_folders(&self) -> Result<(), StoreError> {
         for folder in self.folder.ancestors().take(3) {
             self.shared

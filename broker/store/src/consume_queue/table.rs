@@ -143,7 +143,7 @@ impl ConsumeQueues {
         Arc::clone(queue)
     }
 
-    /// 0 if the topic has none.
+    /// 0 if the topic has no low watermark.
     pub(crate) fn low_watermark(&self, topic: &str) -> i64 {
         self.low_watermarks
             .get(topic)
@@ -215,18 +215,17 @@ impl ConsumeQueues {
             .unwrap_or(0)
     }
 
-    /// Moves each queue's end back, so that the records from log offset `physical` on can be added again. Does not
-    /// change the disk.
-    pub(crate) fn rewind(&self, physical: i64) -> Result<(), StoreError> {
-        self.try_for_each_queue(|q| q.rewind(physical))
+    /// Moves each queue's end back, so that the records from `log_offset` on can be added again. Does not change the
+    /// disk.
+    pub(crate) fn rewind(&self, log_offset: i64) -> Result<(), StoreError> {
+        self.try_for_each_queue(|q| q.rewind(log_offset))
     }
 
-    /// Removes the entries of records that end after `physical`, the new end of the log, and erases stale bytes after
-    /// the remaining entries.
-    pub(crate) fn truncate(&self, physical: i64) -> Result<(), StoreError> {
+    /// Removes the entries of records that end after `log_end`, and erases stale bytes after the remaining entries.
+    pub(crate) fn truncate(&self, log_end: i64) -> Result<(), StoreError> {
         let needs_sync = AtomicBool::new(false);
         self.try_for_each_queue(|q| {
-            needs_sync.fetch_or(q.truncate(physical)?, Ordering::Relaxed);
+            needs_sync.fetch_or(q.truncate(log_end)?, Ordering::Relaxed);
             Ok(())
         })?;
         let mut queue_list = self.queue_list.lock();
@@ -245,7 +244,7 @@ impl ConsumeQueues {
         // A topic may be recorded as deleted below an offset beyond the log's new end. New messages would land below
         // that offset, and a later recovery would discard them. So lower such offsets, and persist that before the next
         // append.
-        if queue_list.clamp_deletions(physical) {
+        if queue_list.clamp_deletions(log_end) {
             queue_list.write(&*self.segment_io.disk, &self.all())?;
         }
         Ok(())
@@ -448,7 +447,7 @@ impl ConsumeQueues {
         self.queue_list.lock().prune_deletions(log_min);
     }
 
-    /// Syncs the queues with at least `min_pages` unflushed pages. 0 means all with unflushed entries.
+    /// Syncs the queues with at least `min_pages` unflushed pages. With 0, syncs every queue with an unflushed entry.
     pub(crate) fn flush(&self, min_pages: u64) -> Result<(), StoreError> {
         // A page has 4096 bytes, and an entry 20.
         let min_entries = (min_pages * 4096 / 20) as i64;

@@ -235,11 +235,11 @@ impl ConsumeQueue {
         let mut bytes = Vec::new();
         self.read_entries(from, count, &mut bytes)?;
         let page: Vec<_> = entries(&bytes).collect();
-        let is_regular = page.len() as i64 == count
+        let is_usable = page.len() as i64 == count
             && page.iter().all(|entry| entry.physical_end().is_some())
             && page.is_sorted_by(|entry, next| !entry.is_out_of_order_with(next));
         let entries_below = page.partition_point(|entry| entry.physical_offset < physical_offset);
-        Ok(is_regular.then(|| (from + entries_below as i64).clamp(remaining.start, remaining.end)))
+        Ok(is_usable.then(|| (from + entries_below as i64).clamp(remaining.start, remaining.end)))
     }
 
     /// Moves the end back so that the records from `physical_offset` on can be dispatched again. Erases nothing on

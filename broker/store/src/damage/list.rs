@@ -98,7 +98,7 @@ pub struct DamageList {
     readers_wait: AtomicBool,
 }
 
-// The compiler does not implement this auto trait, because of the `dyn Disk` field. Users of the crate may rely on it.
+// Users of the crate may rely on this auto trait, which the `dyn Disk` field keeps the compiler from implementing.
 impl UnwindSafe for DamageList {}
 
 impl DamageList {
@@ -121,7 +121,7 @@ impl DamageList {
             };
             parts.push(DamagedPart { range, state });
         }
-        // If the last range of `unrepaired` ends after all ranges of `damaged`, it is the truncated end of the log.
+        // If the last range of `unrepaired` ends after all ranges of `damaged`, it is the lost end of the log.
         let listed_end = parts.iter().map(|part| part.log_range().end).max();
         let lost_end = stored
             .unrepaired
@@ -192,7 +192,7 @@ impl DamageList {
         )
     }
 
-    /// The truncated end of the log, if it still waits for a copy.
+    /// The lost end of the log, if it still waits for a copy.
     #[must_use]
     pub fn lost_end(&self) -> Option<Range<i64>> {
         Some(
@@ -221,7 +221,7 @@ impl DamageList {
         self.readers_wait.load(Ordering::Relaxed)
     }
 
-    /// Records that a reader has found no intact record at `at`. Fails if the reader has to wait for the repair.
+    /// Notes that a reader has found no intact record at `at`. Fails if the reader has to wait for the repair.
     pub(crate) fn report(&self, at: i64) -> Result<(), StoreError> {
         if self.state_at(PhysicalOffset(at)).is_none() {
             let mut reports = self.reports.lock();

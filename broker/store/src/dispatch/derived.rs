@@ -137,8 +137,8 @@ impl Derived for DerivedData<'_> {
 
     fn needed_from(&mut self, log_min: PhysicalOffset) -> PhysicalOffset {
         self.log_min = log_min.get();
-        // A queue that has lost its first files is discarded, and then counts as missing. If any queue lacks files, the
-        // whole log is replayed to rebuild it.
+        // A queue whose first files are missing is discarded, and then counts as lost. If any queue is lost, the whole
+        // log is replayed to rebuild it.
         if let Err(error) = self.queues.discard_queues_with_lost_start(self.log_min) {
             tracing::error!(%error, "the first entries of the consume queues cannot be checked");
         }

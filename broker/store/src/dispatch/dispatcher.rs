@@ -72,10 +72,9 @@ pub trait DispatchListener: Send + Sync {
     fn batch_end(&self) {}
 }
 
-/// Computes the stored bits of a message: a Bloom filter that says which groups' SQL filters may match it
-/// (`enableCalcFilterBitMap`).
+/// Computes the stored bits of a message (`enableCalcFilterBitMap`).
 pub trait FilterBits: Send + Sync {
-    /// Appends the record's Bloom filter, if any, to `out`.
+    /// Appends the record's stored bits, if any, to `out`.
     fn bits_of(&self, record: &DispatchRecord<'_>, out: &mut Vec<u8>);
 }
 

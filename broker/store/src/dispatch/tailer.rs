@@ -3,7 +3,7 @@
 //!
 //! The tailer looks up known damage in the `DamageList`, and reports new damage there. A damaged record that can still
 //! be identified is passed on as `DispatchRecord::damaged`, so that it keeps its queue offset. A range without such a
-//! record is skipped once the list says that readers skip it (`DamageList::contains`).
+//! record is skipped only if readers skip it too (`DamageList::contains`).
 
 use std::sync::Arc;
 

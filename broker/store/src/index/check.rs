@@ -17,7 +17,7 @@ const ENTRIES_PER_READ: u32 = 1024;
 /// The number of a file's first entry. In a slot or a link, 0 means no entry.
 const FIRST_ENTRY: u32 = 1;
 
-/// Whether an error shows that the disk has lost a file or a part of it.
+/// Whether an error means that a file is missing, or that a part of it cannot be read.
 pub(super) fn is_data_loss(error: &StoreError) -> bool {
     matches!(
         error,

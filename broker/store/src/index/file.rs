@@ -1,8 +1,4 @@
-//! One file of the key index (`IndexFile` of RocketMQ 4.9.8).
-//!
-//! The file is a hash table. Each *slot* holds the number of its newest *entry*, and each entry the number of the
-//! slot's previous entry. Entries are numbered from 1, and 0 means none. The *geometry* is how many slots and entries
-//! the file has.
+//! One file of the key index (`IndexFile` of RocketMQ 4.9.8). The parent module describes its structure.
 //!
 //! A key reaches the disk in three steps:
 //!
@@ -47,7 +43,7 @@ struct State {
     /// Whether header or slots differ from the file.
     is_dirty: bool,
     /// The `next_entry` of the last header that was written.
-    flushed_count: u32,
+    written_next_entry: u32,
 }
 
 /// A query finds at most `max` records, with store times in `begin..=end`.
@@ -226,10 +222,10 @@ impl IndexFile {
         let mut state = self.state.lock();
         // A concurrent flush may have written a newer header already: the indexer flushes a file that has become full,
         // and can overtake the checkpointer's flush. Keep the newer header, because a full file is not flushed again.
-        if header.next_entry < state.flushed_count {
+        if header.next_entry < state.written_next_entry {
             return Ok(());
         }
-        state.flushed_count = header.next_entry;
+        state.written_next_entry = header.next_entry;
         state
             .slots
             .write_dirty_pages(file)
@@ -363,7 +359,7 @@ impl State {
             slots: Slots::new(geometry),
             unwritten_entries: Vec::new(),
             is_dirty: false,
-            flushed_count: 0,
+            written_next_entry: 0,
         }
     }
 

@@ -3,7 +3,7 @@
 //! A file has a header of 40 bytes, hash slots of 4 bytes and entries of 20 bytes, all big-endian. Fields named
 //! `physical` are offsets in the commit log.
 
-pub(super) const HEADER_LEN: usize = 40;
+pub(crate) const HEADER_LEN: usize = 40;
 pub(super) const SLOT_LEN: u64 = 4;
 pub(super) const ENTRY_LEN: usize = 20;
 

@@ -18,5 +18,6 @@ mod walk;
 
 pub(crate) use check::{ChainCheck, ChainStatus};
 pub(crate) use key::Key;
+pub(crate) use layout::HEADER_LEN;
 pub use table::{Found, Index};
 pub(crate) use walk::{IndexEntries, NumberedEntry, find_index_sizes, index_len};

@@ -1,5 +1,4 @@
-//! A write-back cache for the hash slots of an index file. A slot holds the number of the newest entry of its chain, or
-//! 0 if it has none.
+//! A write-back cache for the hash slots of an index file.
 //!
 //! Slots are cached in pages of 4 KiB. A page is read when it is first changed and written when the file is flushed, so
 //! that adding a key usually needs no system call.

@@ -214,7 +214,7 @@ impl Index {
             None => self.add_file()?,
         };
         let mut next = self.next.lock();
-        // `put` returns false if the file fills up before all keys are added.
+        // `IndexFile::put` returns false if the file fills up before all keys are added.
         while !file.put(keys, &mut next)? {
             file.flush()?;
             file = self.add_file()?;
@@ -262,8 +262,8 @@ impl Index {
         Ok(file)
     }
 
-    /// The path for a new file. Its name is the local time to the millisecond, as one number, raised above the newest
-    /// file's name if necessary.
+    /// The path for a new file. Its name is the local time as `yyyyMMddHHmmssSSS`, or the newest file's name plus 1 if
+    /// that is larger.
     fn unused_name(&self) -> PathBuf {
         let now = Timestamp::now().to_zoned(time_zone::local());
         let now = now.strftime("%Y%m%d%H%M%S%3f").to_string();

@@ -151,6 +151,7 @@ impl IndexEntries {
     }
 }
 
+/// `(slots, entries)`.
 const DEFAULT_GEOMETRY: (u32, u32) = (5_000_000, 20_000_000);
 /// Inferring the geometry reads the whole file, so it is done only up to this length. A longer file must have the
 /// default geometry.

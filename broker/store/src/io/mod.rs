@@ -29,7 +29,7 @@ use crate::region::Region;
 /// such a page costs about 12 µs, against 1 µs for a recently used page.
 pub(crate) const ZEROS_LEN: usize = 64 * 1024;
 
-/// `piece_len` is at most [`ZEROS_LEN`].
+/// Each write has up to `piece_len` bytes, which must not exceed [`ZEROS_LEN`].
 pub(crate) fn write_zeros(
     file: &dyn DiskFile,
     offset: u64,

@@ -18,6 +18,7 @@ use crate::offset::QueueOffset;
 
 #[derive(Debug)]
 pub struct ArchivedRecord {
+    /// The queue offset.
     pub offset: i64,
     /// The offset that the record had in the log.
     pub log_offset: i64,
@@ -184,8 +185,8 @@ impl<'a> TieredQueue<'a> {
         {
             return Ok(None);
         }
-        // The first local message is at or after the time, so it bounds the result. If there is no local message, the
-        // queue's end is the bound.
+        // The first local message was stored at or after `time_ms`, so the result cannot be later than that message.
+        // Without a local message, the bound is the queue's end.
         let upper_bound = if first_local_ms.is_some() {
             local.start
         } else {

@@ -237,8 +237,7 @@ impl Reader {
         })
     }
 
-    /// The result if no entry was read. `next` is the consumer's corrected offset, which is ignored with
-    /// `keep_wrong_offsets`, because a slave may lag behind its master.
+    /// The result if no entry was read. The consumer is told to continue at `next`, unless `keep_wrong_offsets` is set.
     fn empty_result(
         &self,
         request: &GetRequest<'_>,
@@ -264,6 +263,7 @@ impl Reader {
     }
 }
 
+/// The state of one pull while it goes through the queue's entries.
 struct Scan<'a> {
     reader: &'a Reader,
     tiers: TieredQueue<'a>,
@@ -293,7 +293,7 @@ struct Scan<'a> {
 enum Outcome {
     /// The message was added to the result, or was filtered out.
     Done,
-    /// The call ends before this entry.
+    /// The pull ends before this entry.
     Stop,
     /// The entry does not lead to its record, or may be damaged.
     NoRecord,
@@ -324,8 +324,8 @@ impl Scan<'_> {
         Ok(bytes.len() / ENTRY_LEN)
     }
 
-    /// Adds the entry's record to `out`, unless the filter or a limit prevents it. `later_entries` are still
-    /// encoded.
+    /// Adds the entry's record to `out`, unless the filter or a limit prevents it. `later_entries` holds the
+    /// encoded entries after `entry`.
     #[inline(always)]
     fn process_entry(
         &mut self,
@@ -335,7 +335,7 @@ impl Scan<'_> {
         filter: &mut dyn MessageFilter,
         out: &mut Vec<Bytes>,
     ) -> Result<Outcome, ReadError> {
-        // The entry is unwritten, is filler, or points beyond the log.
+        // The entry is unwritten, is a filler, or points beyond the log.
         if entry.physical_end().is_none_or(|end| end > self.log_max) {
             return Ok(Outcome::NoRecord);
         }

@@ -93,7 +93,9 @@ pub(crate) fn entry_matches_record(
 }
 
 struct Anchor {
+    /// The queue offset.
     offset: i64,
+    /// The log offset.
     physical: i64,
 }
 
@@ -149,7 +151,7 @@ impl Reader {
     /// Waits for the disk.
     ///
     /// # Errors
-    /// When the disk fails, or the right entry is not known yet.
+    /// When the disk fails, another reader's rebuild takes too long, or the record may lie in a range awaiting repair.
     #[doc(hidden)]
     pub fn checked_entry(
         &self,
@@ -198,7 +200,8 @@ impl Reader {
         })
     }
 
-    /// Whether an entry is expected to lead to no record.
+    /// Whether the entry's record is known to be unavailable: the entry is a filler, points into a damaged range, or
+    /// has expired.
     pub(super) fn is_known_absent(
         &self,
         queue: &ConsumeQueue,

@@ -72,6 +72,7 @@ impl LastRun {
     }
 }
 
+/// Creates the file `abort`.
 pub(crate) fn mark_running(disk: &dyn Disk, config: &StoreConfig) -> Result<(), StoreError> {
     let root = &config.store_path_root_dir;
     let path = root.join(ABORT_FILE);

@@ -375,7 +375,7 @@ impl Scan<'_> {
             .map_or(0, |file| file.base)
     }
 
-    /// The offset up to which the log is known to have been on disk.
+    /// The offset up to which the log is believed to be on disk. The parent module explains its three sources.
     fn durable_offset(&self, derived: &dyn Derived) -> i64 {
         let flushed = self.checkpoint.flushed_offset.unwrap_or(0);
         let last_used_file = self
@@ -416,7 +416,7 @@ struct Pass<'a, 'd> {
     consume_queue_ends: QueueOffsets,
     /// Next offsets according to the records read.
     queues: QueueOffsets,
-    /// Damaged ranges that no intact record has followed yet, so that they may be holes or the end of the log.
+    /// Damaged ranges that no intact record has followed yet. Each may turn out to be a hole or the end of the log.
     suspects: Vec<Suspect>,
     damaged: Vec<DamagedRange>,
     records: u64,

@@ -3,8 +3,8 @@
 //! An intact record after the damage does not prove a hole, because unflushed pages reach the disk in any order. So the
 //! rule depends on what the last stop can have lost.
 //!
-//! Intact records inside a torn tail are removed with it. Such a record may mark a delayed message or a transaction as
-//! delivered, although the delivered copy was lost. A slave would not notice the gap either.
+//! Intact records inside a torn tail are removed with it. If they stayed, one could mark a delayed message or a
+//! transaction as delivered although the delivered copy was lost, and a slave would not notice the gap.
 
 use super::last_run::{LastRun, StopKind};
 use crate::checkpoint::CheckpointContent;

@@ -423,7 +423,7 @@ impl Cleaner {
     /// Whether the log file that starts at `file` is older than the retention time. False if its age is unknown.
     fn is_expired(&self, file: PhysicalOffset) -> bool {
         // A negative age means that the file was written under a wrong clock. A file is at least as old as the files
-        // after it, so skip the files with a negative age, and use the age of the next one.
+        // after it, so if its age is negative, use that of the first later file whose age is not.
         std::iter::successors(Some(file), |file| Some(self.log.next_file_start(*file)))
             .take_while(|file| *file < self.log.max_offset())
             .map_while(|file| self.age_ms(file))

@@ -10,11 +10,10 @@ use super::files::{Layout, read_at};
 use super::report::{Finding, Findings, IndexCounts};
 use crate::dispatch_record::DispatchRecord;
 use crate::error::StoreError;
-use crate::index::{IndexEntries, NumberedEntry};
+use crate::index::{self, IndexEntries, NumberedEntry};
 use crate::offset::PhysicalOffset;
 
 const MAX_READ_BYTES: usize = 64 * 1024;
-const INDEX_HEADER_LEN: usize = 40;
 
 #[derive(Debug)]
 pub(super) struct IndexCheck {
@@ -84,7 +83,7 @@ impl IndexCheck {
                 (self.current, self.next) = (None, None);
                 return Ok(());
             };
-            let header = read_at(&path, 0, INDEX_HEADER_LEN)?;
+            let header = read_at(&path, 0, index::HEADER_LEN)?;
             self.current = Some(IndexEntries::new(path, &header, sizes));
         }
     }

@@ -299,12 +299,9 @@ impl StoreReader {
         progress: &mut dyn FnMut(RecoveryProgress),
     ) -> Result<RecoveryReport, StoreError> {
         let mut config = StoreConfig::new(&self.root);
-        let default_file_size = 1 << 30;
-        config.mapped_file_size_commit_log = self
-            .layout
-            .sizes
-            .commit_log_file
-            .unwrap_or(default_file_size);
+        if let Some(file_size) = self.layout.sizes.commit_log_file {
+            config.mapped_file_size_commit_log = file_size;
+        }
         let scan = Scan {
             config: &config,
             files: Arc::clone(&self.layout.log),

@@ -19,8 +19,8 @@ use crate::offset::PhysicalOffset;
 use crate::recovery::RecordPlace;
 
 const ENTRIES_PER_READ: i64 = 256;
-/// Length of an extension unit up to its bit map: length (2 bytes), tags code (8), store time (8).
-const EXT_UNIT_HEADER_LEN: usize = 18;
+/// The first fields of an extension unit: length (2 bytes), tags code (8), store time (8).
+const EXT_UNIT_PREFIX_LEN: usize = 18;
 
 #[derive(Debug)]
 pub(super) struct QueueCheck {
@@ -416,7 +416,7 @@ impl Queue {
         let Some((start, _, path)) = file else {
             return Ok(false);
         };
-        let unit = read_at(path, (position - start) as u64, EXT_UNIT_HEADER_LEN)?;
+        let unit = read_at(path, (position - start) as u64, EXT_UNIT_PREFIX_LEN)?;
         let i64_at = |at: usize| {
             unit.get(at..)
                 .and_then(|rest| rest.first_chunk())

@@ -59,8 +59,8 @@ async fn check_ownership(queue: &AssignedQueue) -> Result<()> {
         Err(Error::BrokerNotFound { .. }) => return Ok(()),
         master => master?,
     };
-    // `false` means that the master has lost messages that this consumer read, and has reused their offsets. The offset
-    // to commit is then wrong, and `verify_continuity` has rewound the queue.
+    // If the master has lost messages that this consumer read, and has reused their offsets, the offset to commit is
+    // wrong. `verify_continuity` then rewinds the queue.
     if !queue.verify_continuity(&master).await? {
         return Err(queue.not_owner_error());
     }

@@ -131,7 +131,8 @@ impl Fetcher {
         self.queue.membership.budget.available() > must_stay_free
     }
 
-    /// An empty queue ignores the budget, and a queue with a reservation does not wait at all.
+    /// Waits for room in the buffer and in the budget. An empty queue ignores the budget, and a queue with a
+    /// reservation does not wait at all.
     async fn wait_for_room(&self) {
         let settings = &self.queue.membership.settings;
         let has_room = || {
@@ -305,6 +306,7 @@ impl Fetcher {
             return Err(self.unreadable_error(error));
         }
         let offset = record.queue_offset();
+        // A dead letter does not need the queue's bounds.
         let (min_offset, max_offset) = (0, 0);
         let message = Delivery::with_body(
             &core.settings,

@@ -7,8 +7,8 @@
 //!   locked at the broker and its start offset is known.
 //! - A *revoked* queue *drains*: nothing more is pulled or handed to the application, and the messages in progress may
 //!   finish. It is then *handed over*: its offset is committed, and it is unlocked.
-//! - A queue's *slot* lasts as long as its assignment. The slot holds an `AssignedQueue`: the state of consuming the
-//!   queue from one start offset. A seek replaces the `AssignedQueue`, and keeps the slot.
+//! - An `AssignedQueue` is the state of consuming a queue from one start offset. The queue's slot holds it, and a seek
+//!   replaces it.
 //! - A *claim* is the consumer's standing request for a queue's lock, whether or not the broker has granted it.
 //! - A *confirmed* commit waits for the broker's answer, and a *one-way* commit does not.
 //! - To *send back* a failed message is to return it to the broker, for a retry or as a dead letter.

@@ -149,7 +149,7 @@ impl QueueRunner {
         self.open(slot, start, continuity, lease)
     }
 
-    /// An ordered consumer must not overlap with another owner, so it waits indefinitely. For a concurrent consumer the
+    /// An ordered consumer must not overlap with another owner, so it waits indefinitely. For an unordered consumer the
     /// lock only avoids duplicates, so it proceeds without the lock in two cases:
     ///
     /// - The broker grants no locks (as on a slave), and `HANDOVER_TIME` is over.
@@ -218,7 +218,7 @@ impl QueueRunner {
         tokens: &mut StageTokens,
     ) {
         let mut first_commit = CommitKind::Oneway;
-        // `None` after a seek.
+        // The offset at which the queue was acquired. A seek clears it.
         let mut initial_offset = Some(queue.committable());
         let end = loop {
             // Store the start offset. If this fails, the periodic commits try again.

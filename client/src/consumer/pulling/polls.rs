@@ -76,7 +76,7 @@ impl PollState {
     }
 }
 
-/// A new clone starts without messages.
+/// One clone's handle to the `PollState`. A new clone starts without messages.
 pub(in crate::consumer) struct Poller {
     pub(in crate::consumer) polls: Arc<PollState>,
     id: u64,

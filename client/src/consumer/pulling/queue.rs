@@ -30,7 +30,7 @@ use crate::consumer::status::ConsumerEvent;
 use crate::error::{Error, Result};
 use crate::process_queue::ProcessQueue;
 
-/// The `min_offset` with which `correct_offset` always seeks.
+/// Passed as `min_offset`, this makes `correct_offset` seek in either direction.
 const NOTHING_DELETED: i64 = 0;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -248,7 +248,7 @@ impl AssignedQueue {
         }
     }
 
-    /// Returns false if the queue is closed or already seeking.
+    /// Starts the drain that precedes a seek. Returns false if the queue is closed or already seeking.
     pub(super) fn request_seek(&self, offset: i64) -> bool {
         let mut state = self.state.lock();
         let is_open = state.phase == Phase::Open;

@@ -89,8 +89,8 @@ impl Pull<'_> {
             // `call` monitors only the filter server, which may still answer probes while the broker behind it hangs.
             // So monitor the broker too. `broker_watch` only describes what to monitor, and sends no second pull.
             //
-            // With a `hold` of zero, a successful probe of the broker does not mark the queue as healthy. That matters
-            // because the filter server may still refuse this pull.
+            // With a `hold` of zero, a successful probe of the broker clears only the problem that its hang has caused.
+            // Any other problem of the queue must stay, because the filter server may still refuse this pull.
             let broker_watch = LongPoll {
                 hold: Duration::ZERO,
                 ..self.long_poll(broker.addr)
@@ -152,7 +152,7 @@ impl Pull<'_> {
         let committable = self.queue.committable();
         // A pull through a filter server never commits, because that commit might arrive after a newer one that was
         // sent directly.
-        let commit = !self.is_polled
+        let commits = !self.is_polled
             && !broker.is_slave
             && !has_wasm_filter
             && committable > 0
@@ -168,13 +168,13 @@ impl Pull<'_> {
             queue_offset: self.queue.with_buffer(ProcessQueue::next_offset),
             max_msg_nums: settings.pull_batch(),
             sys_flag: pull::build(
-                commit,
+                commits,
                 is_long_poll,
                 send_expression,
                 has_wasm_filter,
                 is_lite_pull,
             ),
-            commit_offset: if commit { committable } else { 0 },
+            commit_offset: if commits { committable } else { 0 },
             suspend_timeout_millis: settings.pull_hold.as_millis() as i64,
             subscription: send_expression
                 .then(|| subscription.map_or("*", Subscription::expression)),
@@ -235,8 +235,8 @@ impl Pull<'_> {
         }
     }
 
-    fn live_filter_servers(&self, route: &Route, broker: &str) -> Vec<String> {
-        let servers = route.filter_servers(broker).iter();
+    fn live_filter_servers(&self, route: &Route, broker_addr: &str) -> Vec<String> {
+        let servers = route.filter_servers(broker_addr).iter();
         servers
             .filter(|addr| !self.membership().liveness.is_unresponsive(addr))
             .cloned()

@@ -142,7 +142,7 @@ impl<'a> SendBack<'a> {
             property::RECONSUME_TIME,
             property::MAX_RECONSUME_TIMES,
         ];
-        let origin = record
+        let origin_id = record
             .properties()
             .get(property::ORIGIN_MESSAGE_ID)
             .map_or_else(|| delivery.id(), str::to_owned);
@@ -152,7 +152,7 @@ impl<'a> SendBack<'a> {
                 && name != property::ORIGIN_MESSAGE_ID
                 && !is_timer_property(name)
         });
-        properties.push(property::ORIGIN_MESSAGE_ID, &origin);
+        properties.push(property::ORIGIN_MESSAGE_ID, &origin_id);
         properties.push(
             property::RETRY_TOPIC,
             &self.core.add_namespace(delivery.topic()),

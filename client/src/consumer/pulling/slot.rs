@@ -15,6 +15,7 @@ pub(super) struct QueueSlot {
     pub(super) queue: Arc<MessageQueue>,
     /// The part of the state that a seek replaces. `None` while this consumer does not own the queue.
     pub(super) owned: watch::Sender<Option<Arc<AssignedQueue>>>,
+    /// Set by `PullConsumer::pause`.
     pub(super) paused: watch::Sender<bool>,
     /// Cancelled when a rebalance takes the queue away, or the consumer stops.
     pub(super) revoked: CancellationToken,

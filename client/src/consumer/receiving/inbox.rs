@@ -250,7 +250,7 @@ impl Inbox {
                 {
                     return Err(error);
                 }
-                // The broker may hold each poll until then.
+                // The time until which a broker may hold the poll.
                 let until = deadline.clamp(now, now + settings.pull_hold.max(MIN_PERIOD));
                 // Even a call that does not wait asks each source once.
                 for entry in state

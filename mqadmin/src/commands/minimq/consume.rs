@@ -264,7 +264,7 @@ async fn has_failed_messages(cx: &Context, group: &str) -> bool {
     false
 }
 
-/// Pauses a retry queue and rewinds it to `retry`, a message that has another topic or does not match the selection.
+/// Pauses a retry queue and rewinds it to `retry`, a message of another topic, or one that the selection excludes.
 /// All topics of a group share its retry queues, so committing past the message would lose it.
 async fn pause_at_retry(consumer: &PullConsumer, retry: &Delivery) -> Result<(), Failure> {
     consumer.pause(std::slice::from_ref(retry.queue()))?;
@@ -315,7 +315,7 @@ async fn consume_as_group(
         idle => idle,
     };
     // The consumer must shut down even after a failure, or its queue locks would block the next run.
-    let copied = copy_until_idle(&consumer, topic, selection, &mut output, idle).await;
+    let copy_result = copy_until_idle(&consumer, topic, selection, &mut output, idle).await;
     // Once `--max` messages are written, an unreadable queue no longer matters.
     let failing = consumer
         .failing()
@@ -338,7 +338,7 @@ async fn consume_as_group(
         })
         .filter(|_| output.written == 0);
     consumer.shutdown().await;
-    copied?;
+    copy_result?;
     if let Some(refusal) = refusal {
         return Err(refusal.into());
     }

@@ -1,7 +1,7 @@
 //! The commands that deploy and attach filters.
 //!
-//! These commands need every broker set. They report a set without a running member as unreached. The sets at which a
-//! request has failed are in the field `missed` of the client's answer.
+//! These commands need every broker set, so they report a set without a running member as unreached. A set has *missed*
+//! a request if the request failed there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -210,7 +210,7 @@ async fn wait_and_report_change(
     line: &str,
     remedy: &str,
 ) -> Report {
-    let mut lagging = Vec::new();
+    let mut apply_failures = Vec::new();
     for catalog in cx
         .topology()
         .await
@@ -223,7 +223,7 @@ async fn wait_and_report_change(
             change
                 .missed
                 .retain(|(set, error)| !catalog.sets.contains_key(set) || error.code().is_some());
-            lagging.extend(
+            apply_failures.extend(
                 wait_until_applied(
                     cx,
                     &catalog.with_proposer(master),
@@ -238,7 +238,7 @@ async fn wait_and_report_change(
     Report::new(json!({ "version": change.version, "brokers": change.done }))
         .line(format!("{line} at {}", change.done.join(", ")))
         .with_failures(missed.map(|line| format!("{line}; {remedy}")))
-        .with_failures(lagging)
+        .with_failures(apply_failures)
 }
 
 async fn deploy(cx: &Context, args: &FilterDeployArgs) -> Outcome {
@@ -261,7 +261,7 @@ async fn deploy(cx: &Context, args: &FilterDeployArgs) -> Outcome {
     Ok(report.lines(evicted_versions_line(cx, &before).await))
 }
 
-/// A line that names the filter versions that the brokers have deleted to make room since `before` was read.
+/// Names the filter versions that are gone since `before` was read. Brokers delete old versions to make room.
 async fn evicted_versions_line(cx: &Context, before: &ClusterFilters) -> Option<String> {
     let now = cx
         .admin

@@ -151,7 +151,7 @@ fn add_idle_filters(filters: &mut Vec<FilterStats>, deployed: &ClusterFilters, b
         if !filters.iter().any(|filter| {
             filter.topic == attachment.topic && filter.consumer_group == attachment.group
         }) {
-            // A module is shown as `NAME@VERSION`. An expression is shown by its fixed name, without its text.
+            // A module is shown as `NAME@VERSION`. All expressions are shown by one name, without their text.
             let class_name = match attachment.expression() {
                 Some(_) => attachment.name.clone(),
                 None => attachment.filter(),

@@ -1,5 +1,5 @@
-//! `mqadmin importMetadata`: creates the topics and groups in a file written by `exportMetadata`, ours or Apache
-//! RocketMQ's.
+//! `mqadmin importMetadata`: creates the topics and groups that a file lists. The file comes from `exportMetadata`,
+//! ours or Apache RocketMQ's.
 //!
 //! With a catalog, each entry is sent to the proposer. Without one, it is sent to the master of each set.
 
@@ -87,9 +87,9 @@ fn read_metadata_file(path: &str) -> Result<Metadata, Failure> {
         .filter(|(key, _)| !is_built_in(key))
         .map(|(key, mut group)| {
             Arc::make_mut(&mut group.base).group_name = key;
-            // RocketMQ 5's mqadmin exports the default retry policy for every group. Drop it, because a 4.x broker
-            // ignores policies, and an ignored policy fails the import. Keep a policy with exponential settings but no
-            // type, so that the user is warned of it.
+            // RocketMQ 5's mqadmin exports the default retry policy for every group. Drop that policy, because
+            // a 4.x broker ignores policies, and an ignored policy fails the import. Keep a policy that has exponential
+            // settings but no type, so that the user is warned that they have no effect.
             let policy = &mut group.extras.group_retry_policy;
             policy.take_if(|policy| {
                 policy.customized.is_none()

@@ -169,8 +169,8 @@ impl MessageSpec {
                 }
             }
         }
-        // Only a message that `consume` exported has `stored`. Such a message has already been delivered once, so drop
-        // its delay: a second delay would let later messages overtake it.
+        // The field `stored` marks a message that `consume` exported. Its delay has already passed, so drop the delay:
+        // a second one would let later messages overtake it.
         if object.contains_key("stored") {
             spec.delay_level = 0;
             spec.properties.retain(|(name, _)| !is_timer_property(name));

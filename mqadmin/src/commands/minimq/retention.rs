@@ -116,7 +116,7 @@ struct ArchiveRecoverArgs {
     target: Target,
 }
 
-/// The brokers that the options select. With `-t`, only those that have the topic.
+/// The brokers that `target` selects. Unless `-b` names a broker, `topic` limits them to the masters that have it.
 async fn selected_brokers(
     cx: &Context,
     target: &Target,

@@ -114,8 +114,8 @@ fn message_source(args: &SendArgs) -> Result<Source, Failure> {
     })
 }
 
-/// A text of the 94 visible ASCII characters. It is random because producers compress large bodies, so a repeated
-/// letter would inflate the benchmark's results.
+/// Draws from the 94 visible ASCII characters. Producers compress large bodies, so one repeated letter would inflate
+/// the benchmark's results.
 fn random_text(len: usize) -> String {
     let random = RandomState::new();
     String::from_iter((0..len).map(|index| char::from(b'!' + (random.hash_one(index) % 94) as u8)))

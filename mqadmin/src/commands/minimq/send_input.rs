@@ -18,7 +18,7 @@ use crate::operations::sending::with_keys_and_tag;
 use crate::options::times::{self, Moment};
 use crate::options::values::{OrEmpty, WrongValue, check_range, within};
 
-/// Maximum number of messages that are read ahead, and that are sent as one chunk.
+/// Limits both how many messages are read ahead, and how many go to `TopicSender::send` at once.
 pub(super) const MAX_CHUNK_MESSAGES: usize = 256;
 /// Maximum number of bytes read when a whole file is one message.
 const MAX_BODY: u64 = 64 << 20;

@@ -142,7 +142,8 @@ fn verify(store: &Store) -> Outcome {
     bar.finish_and_clear();
     let end = report.log.end.get();
     let journal_findings = journal.findings(report.log_min.get());
-    // The start findings are those that keep a broker from starting: unusable small files, and gaps in the journal.
+    // `start_findings` keep a broker from starting: an unfinished restore, an unusable file such as `epochs`, or a gap
+    // in the journal.
     let obstacles = obstacles_to_start(&reader).into_iter();
     let mut start_findings = Vec::from_iter(obstacles.map(|error| format!("no start: {error}")));
     start_findings.extend_from_slice(&journal_findings);
@@ -208,8 +209,7 @@ fn verify(store: &Store) -> Outcome {
     if more > 0 {
         out = out.line(format!("and {more} more"));
     }
-    // If a damaged range may have held a journal record, tell the user that a broker can still start, provided that
-    // the journal has no gap and there is no other obstacle.
+    // Damage that may have hit a journal record looks fatal. So if nothing keeps a broker from starting, say that.
     let may_affect_journal = report.log.damaged.iter().any(|range| {
         let record = range.record.as_ref();
         record.is_none_or(|record| record.topic == JOURNAL_TOPIC)

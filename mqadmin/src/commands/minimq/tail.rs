@@ -154,8 +154,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     let mut pulls = FuturesUnordered::new();
     for (queue, end) in route.readable.iter().zip(ends) {
         let from = (end? - rewind).max(0);
-        // Drop the matches that were stored at or after `from`: the first pull returns them, so they would be printed
-        // twice.
+        // Drop the matches at offset `from` or later. The first pull returns them too, so they would be printed twice.
         batch.retain(|message| message.queue() != queue || message.queue_offset() < from);
         pulls.push(pull(cx, queue.clone(), from, expression));
     }

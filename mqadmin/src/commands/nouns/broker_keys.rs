@@ -30,7 +30,7 @@ pub(super) enum KeyListing {
     Changed,
 }
 
-/// Returns a report of the targeted brokers' settings, and the origin of each changed key's value, such as the command
+/// Returns a report of the targeted brokers' settings, and the *origin* of each non-default value, such as the command
 /// line. The origins are `None` if several brokers answer, or if the broker reports none, as with RocketMQ and earlier
 /// releases of mini-MQ.
 pub(super) async fn describe(
@@ -203,7 +203,7 @@ async fn confirm_retention_change(
 }
 
 async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> Outcome {
-    // Look up the brokers for the warnings below now, because the change may alter the addresses that they advertise.
+    // The restart warnings below need the brokers. Look them up first, because the change may alter their addresses.
     let brokers = target.members(&cx.fresh()).await?;
     let changes = settings.iter().map(|Setting { key, value }| (key, value));
     let report = change_keys(cx, target, changes, async |key, value| {

@@ -77,7 +77,7 @@ async fn attempt(cx: &Context, args: &FenceArgs) -> Result<Report, Failure> {
     if cx.dry_run {
         return Ok(report.line(format!("{site} would be {state}")));
     }
-    // `sets_behind_fence` waits for the sets to apply the change, and reports those that have not.
+    // Wait for the sets to apply the change. Each set that has not is a failure.
     let failures = sets_behind_fence(cx, &cluster, &version).await?;
     let success_line = failures.is_empty().then(|| format!("{site} is {state}"));
     Ok(report.lines(success_line).with_failures(failures))

@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::queries::settings::{Settings, value_text};
 use crate::syntax::command::Outcome;
 
-/// `read` fetches the settings of each broker.
+/// Runs `change`, and adds the old and new values of `keys` to its report. `read` fetches each broker's settings.
 pub(super) async fn with_value_diff(
     cx: &Context,
     keys: &[String],

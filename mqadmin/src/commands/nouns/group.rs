@@ -191,7 +191,7 @@ pub(super) async fn change(
     .await
 }
 
-/// Creates the group if necessary. Keys not named below become attributes.
+/// Creates the group if necessary. Keys that are not fixed fields become attributes.
 async fn write_changes(
     cx: &Context,
     name: &str,
@@ -253,7 +253,7 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
         report_or_fallback(members, offline),
         report_or_fallback(progress, no_offsets),
     );
-    // Errors are ignored here, because the progress section reports the masters that do not answer.
+    // Errors in `lags` are ignored, because the progress section reports the masters that do not answer.
     let lag = lags
         .ok()
         .and_then(|(mut groups, _)| groups.pop())

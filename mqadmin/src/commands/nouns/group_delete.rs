@@ -18,7 +18,7 @@ use crate::queries::by_set::Kind;
 use crate::queries::lag;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-/// How many idle groups a dry run names. The user sees them before confirming, because a dry run precedes the prompt.
+/// How many idle groups a dry run names. A dry run precedes the confirmation prompt, so the user sees the names first.
 const MAX_NAMED_GROUPS: usize = 10;
 
 pub(super) const DELETE: CommandSpec = CommandSpec {

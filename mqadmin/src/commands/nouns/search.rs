@@ -165,8 +165,8 @@ fn location_json(
     })
 }
 
-/// Adds the locations to the report of `search_queues`, as JSON and warnings only. The report's text and exit status
-/// stay the same.
+/// Adds where each message is to the report of `search_queues`, as JSON and warnings only. The report's text and exit
+/// status stay the same.
 fn with_locations(report: Report, found: KeyMatches, output_format: OutputFormat) -> Report {
     let mut warnings = found.unsearched;
     warnings.retain(|warning| !report.failures().contains(warning));

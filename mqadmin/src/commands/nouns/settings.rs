@@ -121,7 +121,7 @@ impl Changes {
         }
     }
 
-    /// The keys that remain after the fixed fields were taken, as attribute changes in the form `+key=value,-key`.
+    /// The keys that `take_field` has not removed, as attribute changes in the form `+key=value,-key`.
     pub(super) fn attributes(&self) -> Result<Option<String>, Failure> {
         let parts = Vec::from_iter(self.0.iter().map(|(key, value)| match value {
             Some(value) => format!("+{key}={value}"),
@@ -213,7 +213,7 @@ pub(super) async fn current_settings(
     target: &Target,
 ) -> Result<Vec<Option<Settings>>, Failure> {
     if let Some(topic) = topic_in_catalog(cx, kind, name, target).await? {
-        // The name servers store whether a topic is ordered, so add their settings to those of each set.
+        // The name servers store whether a topic is ordered, so add that to the settings of each set.
         let order = kind.settings_at_name_servers(cx, name).await?;
         let with_order = |config| of_topic(config).into_iter().chain(order.clone()).collect();
         return Ok(topic

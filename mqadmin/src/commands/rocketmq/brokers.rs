@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::ArgAction::Set;
 use clap::Args;
 use minimq_protocol::header::MINIMQ_VERSION;
+use minimq_protocol::internal::MASTER_ID;
 use serde_json::json;
 
 use crate::commands::minimq::status::{BROKER_COLUMNS, DROPPABLE_BROKER_COLUMNS};
@@ -318,11 +319,11 @@ fn title(addr: &str, cluster_members: &[BrokerAddress]) -> String {
     let Some(this_broker) = cluster_members.iter().find(|address| address.addr == addr) else {
         return addr.to_owned();
     };
-    if this_broker.id == 0 {
+    if this_broker.id == MASTER_ID {
         return format!("Master: {addr}");
     }
     let is_its_master = |address: &&BrokerAddress| {
-        address.broker_name == this_broker.broker_name && address.id == 0
+        address.broker_name == this_broker.broker_name && address.id == MASTER_ID
     };
     let master = cluster_members
         .iter()

@@ -9,6 +9,7 @@ use clap::Args;
 use minimq_client::admin::ElectedMaster;
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::body::ReplicasInfo;
+use minimq_protocol::internal::MASTER_ID;
 use serde_json::json;
 
 use super::missing_users::UsersOfSet;
@@ -280,10 +281,9 @@ async fn most_up_to_date_slave(cx: &Context, broker: &str) -> Result<String, Fai
             "no broker set is called {broker}: name a set, or a slave as host:port (`mqadmin cluster list` shows both)"
         )));
     }
-    let master_id = 0;
     let slaves: Vec<BrokerAddress> = members
         .into_iter()
-        .filter(|member| member.broker_name == broker && member.id != master_id)
+        .filter(|member| member.broker_name == broker && member.id != MASTER_ID)
         .collect();
     let runtimes = cx
         .map_concurrently(&slaves, |member| cx.admin.broker_runtime(&member.addr))

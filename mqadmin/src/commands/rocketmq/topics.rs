@@ -280,24 +280,24 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
             Ok::<_, Error>(Some((old_perm, updated)))
         })
         .await?;
-    let (mut changed, mut config_line) = (Vec::new(), None);
+    let (mut old_perms, mut config_line) = (Vec::new(), None);
     for (addr, outcome) in done {
         let Some((old_perm, updated)) = outcome else {
             failures.push(format!("topic {name} is not at {addr}"));
             continue;
         };
-        changed.push((addr, old_perm));
+        old_perms.push((addr, old_perm));
         if old_perm != new_perm && args.target.broker.is_some() {
             config_line = Some(format!("{}.", format_topic_config(&updated, None)));
         }
     }
-    if changed.is_empty() {
+    if old_perms.is_empty() {
         return Err(Failure::NotFound(format!(
             "topic {name} is not on any of {}",
             brokers.join(", ")
         )));
     }
-    let report = permission_report(args, &changed);
+    let report = permission_report(args, &old_perms);
     Ok(report.lines(config_line).with_failures(failures))
 }
 
@@ -315,26 +315,23 @@ async fn update_permission_in_catalog(
         ..TopicUpdate::default()
     };
     let done = update.run(cx, &args.target).await?;
-    let changed = Vec::from_iter(
-        catalog_topic
-            .configs_by_set
-            .iter()
-            .filter_map(|(set, topic)| {
-                let addr = catalog_topic.master_of(set)?;
-                let is_stored = done.stored.iter().any(|stored| stored.addr == *addr);
-                is_stored.then_some((addr.as_str(), topic.perm))
-            }),
-    );
-    Ok(permission_report(args, &changed).with_failures(done.failures))
+    let old_perms = Vec::from_iter(catalog_topic.configs_by_set.iter().filter_map(
+        |(set, topic)| {
+            let addr = catalog_topic.master_of(set)?;
+            let is_stored = done.stored.iter().any(|stored| stored.addr == *addr);
+            is_stored.then_some((addr.as_str(), topic.perm))
+        },
+    ));
+    Ok(permission_report(args, &old_perms).with_failures(done.failures))
 }
 
-/// `changed` holds (broker address, old permission), also for brokers that already had the new permission.
-fn permission_report(args: &UpdateTopicPermArgs, changed: &[(&str, i32)]) -> Report {
+/// `old_perms` holds (broker address, old permission) for each broker that has the topic.
+fn permission_report(args: &UpdateTopicPermArgs, old_perms: &[(&str, i32)]) -> Report {
     let new_perm = args.perm;
-    let json = changed
+    let json = old_perms
         .iter()
         .map(|(addr, before)| json!({ "broker": addr, "before": before, "now": new_perm }));
-    let lines = changed
+    let lines = old_perms
         .iter()
         .map(|(addr, before)| match *before == new_perm {
             true => "new perm equals to the old one!".to_owned(),

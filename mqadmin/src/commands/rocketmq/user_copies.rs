@@ -18,7 +18,7 @@ use crate::options::values::List;
 use crate::output::report::Report;
 use crate::syntax::command::Outcome;
 
-/// The master and then its slaves write all users before a batch is answered.
+/// Long, because the master and then its slaves save all users before a batch is answered.
 const COPY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why the target broker refused an item, by the name of the user or subject.

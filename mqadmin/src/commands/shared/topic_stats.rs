@@ -123,10 +123,10 @@ fn unlisted_bytes(totals: &BTreeMap<String, TopicTotal>, sets: &[SetForecast]) -
 /// `topicList` with stats.
 pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) -> Outcome {
     cx.record_all_unreached_sets(Needs::AnyMember).await?;
-    // The whole query may take an hour. It needs no tighter limit, because each request has its own timeout.
+    // The limit for the whole query is a generous hour, because each request has its own timeout.
     let (mut list, mut failures) = topics(cx, names, order, Duration::from_secs(3600)).await;
-    // All brokers have answered, yet some topics have no stats: name servers list all topics, while brokers report only
-    // those that the user may see.
+    // A topic can lack stats although all brokers have answered: name servers list all topics, while brokers report
+    // only those that the user may see.
     if failures.is_empty() && list.iter().any(|row| row.total.is_none()) {
         if cx.is_on_terminal() {
             list.retain(|row| row.total.is_some());

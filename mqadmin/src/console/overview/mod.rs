@@ -33,7 +33,7 @@ pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
         ("in", "", &samples.incoming),
         ("out", "second", &samples.outgoing),
     ];
-    // A cluster of nodes lists its missing nodes itself, so forgetting would not hide them.
+    // A cluster of nodes lists its missing nodes itself, so removing them from the roster would not hide them.
     let shows_forget_button =
         site.roster.borrow().has_missing() && overview.state.layout != Layout::Nodes;
     let body = html! {

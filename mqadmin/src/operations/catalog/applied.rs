@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::queries::catalog::revision;
 use crate::queries::health::Health;
 
-/// Sets normally apply a change within a second. The rest is a margin for busy machines.
+/// Sets normally apply a change within a second, but a busy machine may need longer.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often a slave that lacks the change is checked for a disk failure, which would make waiting useless.

@@ -1,5 +1,5 @@
 //! `cluster init`: creates a cluster's catalog. The first catalog is merged from the settings of all sets, and each set
-//! is then *admitted*: its master is asked to follow that catalog.
+//! is then admitted.
 //!
 //! The same operation rebuilds a lost catalog from the sets' copies of it, or finishes an interrupted run. A catalog's
 //! version consists of a random id, which changes with each rebuild, and an increasing revision.
@@ -314,7 +314,7 @@ impl InitSnapshot {
             .sets
             .iter()
             .filter(|set| set.applied_version().is_some());
-        // `max_by_key` returns the last of equal items.
+        // Reversed, because `max_by_key` returns the last of equal items.
         with_copy
             .rev()
             .max_by_key(|set| revision_of(set.applied_version()))
@@ -375,7 +375,7 @@ impl InitSnapshot {
         // Drop the tombstones of deleted topics (the kinds `Mark` and `DroppedMarks`): after a rebuild, nobody can tell
         // which messages they applied to.
         //
-        // Replace the users, because a set stores them apart from its copy, with their own `users_version`.
+        // Replace the users too: a set stores them outside its copy of the catalog, with a separate `users_version`.
         values.retain(|key, _| {
             !matches!(
                 Kind::split(key),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::internal::catalog::accounts::UserDeletions;
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::map::{Entry, Read, Reason, Refusal, Version};
@@ -68,13 +69,13 @@ impl Candidate {
                     )));
                 }
                 // A slave that does not answer causes only a warning.
-                Err(error) if error.code().is_none() && *id != 0 => cx.reach.warn(
+                Err(error) if error.code().is_none() && *id != MASTER_ID => cx.reach.warn(
                     unchecked_broker_warning(&format!("{broker_name} ({id}) at {addr}")),
                 ),
                 answer => drop(answer?),
             }
         }
-        let Some(master) = brokers.iter().find(|broker| broker.id == 0) else {
+        let Some(master) = brokers.iter().find(|broker| broker.id == MASTER_ID) else {
             return Ok(None);
         };
         let settings = cx.admin.settings_of_set(&master.addr).await?;
@@ -119,9 +120,9 @@ impl Candidate {
     /// Merges the set's settings into the catalog, and admits the set. `prefer` names the side that wins a conflict:
     /// the set or the catalog.
     ///
-    /// A member may join again, in order to keep topics that the catalog has deleted. A set leaves a deletion pending
-    /// if it has stored messages of the topic after that deletion. The second join merges nothing, but makes the set
-    /// skip such deletions.
+    /// If a set has stored messages of a topic after the catalog deleted that topic, the set leaves the deletion
+    /// pending. To keep such topics, a member may join again. That join merges nothing, but makes the set skip the
+    /// pending deletions.
     pub(crate) async fn join(&self, cx: &Context, prefer: &[String]) -> Result<Joined, Failure> {
         let cluster = &self.master.cluster;
         // If the set uses access control, the name servers must too, because the catalog will hold the set's passwords.

@@ -292,7 +292,7 @@ impl<'v> SourceValue<'v> {
         decode_topic(self.key, self.value)
     }
 
-    /// System, retry and dead-letter topics have no placements.
+    /// Whether this is a topic with placements. System, retry and dead-letter topics have none.
     pub(super) fn is_placed_topic(&self) -> bool {
         matches!(Kind::split(self.key), Some((Kind::Topic, name)) if has_placements(name))
     }

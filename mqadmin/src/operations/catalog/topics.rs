@@ -22,7 +22,7 @@ use crate::queries::placements::{
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(5);
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// By set name.
+/// A topic's new configuration, by set name.
 pub(crate) type PlannedConfigs = BTreeMap<String, TopicConfig>;
 
 /// A topic's current state across the cluster, read in order to plan a change.

@@ -226,8 +226,8 @@ impl Session<'_> {
         }
         let topics = Vec::from_iter(moves.iter().map(|topic_move| topic_move.topic.as_str()));
         self.wait_until_applied(&sets_of(moves), &[]).await?;
-        // Record `Switched` before changing the queues: from here on, producers may have seen the new ones, so an abort
-        // has to wait for producers too.
+        // Record `Switched` before changing the queues. This step tells an abort that producers may have seen the new
+        // queues, and that it must wait for them to fetch the old routes.
         self.edit_owned(&paused, &|_, entry| {
             if let Some(resize) = entry
                 .resize
@@ -541,8 +541,8 @@ impl Session<'_> {
     /// Counts unconsumed messages at the topics' old sets. Aborted moves are skipped, because each message key returns
     /// to its old queue.
     async fn unconsumed(&self, moves: &[&TopicMove]) -> Result<Remains, Failure> {
-        // For each set: its topics, each with the first queue id to count.
         let first_queue_id = 0;
+        // For each set: its topics, each with the first queue id to count.
         let mut by_set = BTreeMap::<&str, BTreeMap<String, i32>>::new();
         for topic_move in moves.iter().filter(|topic_move| !topic_move.aborts()) {
             for set in topic_move.resize.from.keys() {

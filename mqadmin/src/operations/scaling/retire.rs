@@ -66,8 +66,8 @@ pub(crate) async fn retire(
     Ok(remains)
 }
 
-/// Fails unless the drain has finished: the set is `sealed` (it refuses new messages), no resize has paused one of its
-/// topics, and another active set can take the sends of each topic.
+/// Fails unless the drain has finished: the set is sealed, no resize has paused one of its topics, and another active
+/// set can take the sends of each topic.
 fn check_drained(session: &Session<'_>, set: &str) -> Result<(), Failure> {
     let undrained = |why: String| {
         Err(Failure::Refused(format!(

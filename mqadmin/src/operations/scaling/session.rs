@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use minimq_client::internal::CatalogClient;
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::{Placements, SetEntry, SetState, TopicEntry};
 use minimq_protocol::internal::catalog::map::{Read, Reason};
@@ -127,7 +128,7 @@ impl<'c> Session<'c> {
     /// Updates the cached catalog. Fails if another command has taken over a resize of this run.
     pub(super) async fn refresh(&self) -> Result<(), Failure> {
         let mut read = Read::default();
-        // Name the cached version, to get only the later changes. Revision 0 means that nothing is cached yet.
+        // Send the cached version, to get only the later changes. Revision 0 means that nothing is cached yet.
         read.known =
             Some(self.content.borrow().version.clone()).filter(|version| version.revision > 0);
         let update = self.client.read(&read).await?;
@@ -275,7 +276,7 @@ impl<'c> Session<'c> {
         let brokers = self.cx.list_brokers(Some(&self.cluster)).await?;
         Ok(brokers
             .into_iter()
-            .filter(|broker| broker.id == 0)
+            .filter(|broker| broker.id == MASTER_ID)
             .map(|broker| (broker.broker_name, broker.addr))
             .collect())
     }

@@ -68,7 +68,7 @@ impl TopicsSnapshot {
         addr: &str,
     ) -> Result<(), Failure> {
         let admin = &session.cx.admin;
-        // Brokers create a topic named after their set, one named after their cluster, and a reply topic.
+        // Skip the topics that brokers create: one named after the set, one named after the cluster, and a reply topic.
         // `has_placements` excludes the other system topics, and the retry and dead-letter topics.
         let system_topics = [&set, &session.cluster, &name::reply_topic(&session.cluster)];
         for (name, topic) in admin.full_topics(addr).await?.topic_config_table {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use minimq_protocol::body::HaRuntimeInfo;
 use minimq_protocol::header::MINIMQ_VERSION;
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::internal::health::{
     DEPLOYMENT, Deployment, Impact, NEEDS_NO_SLAVE, PeerAddresses, Problem, ProblemKind,
     SYNC_MICROS,
@@ -116,7 +117,7 @@ impl Node {
     }
 
     pub(crate) fn is_master(&self) -> bool {
-        self.is_registered && self.broker.address.id == 0
+        self.is_registered && self.broker.address.id == MASTER_ID
     }
 
     pub(crate) fn uses_elections(&self) -> bool {
@@ -170,7 +171,7 @@ impl Node {
         self.broker.stat("diskFull") == Some("true")
     }
 
-    /// A broker omits the stats of its store, such as the log's end, while reading them would block.
+    /// A hung disk shows in missing stats: a broker omits its store's, such as the log's end, if reading would block.
     pub(super) fn disk_hangs(&self) -> bool {
         self.failure(ProblemKind::Disk).is_some() && self.broker.log_end().is_none()
     }

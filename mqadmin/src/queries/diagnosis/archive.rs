@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::body::ArchiveStatus;
+use minimq_protocol::internal::MASTER_ID;
 
 use super::{Finding, KIND_UNHEALTHY, Master, Severity, finding};
 use crate::connection::context::{BrokerAddress, Context};
 use crate::output::text;
 use crate::queries::cluster::Node;
 
-/// `nodes` includes the slaves.
+/// Archive errors are checked at all `nodes`, slaves included. Gaps and retention are checked only at masters.
 pub(super) async fn examine(
     cx: &Context,
     nodes: &[&Node],
@@ -25,8 +26,7 @@ pub(super) async fn examine(
         // Brokers of RocketMQ and of earlier releases have no archive.
         let Ok(status) = answer else { continue };
         check_archive_error(node, &status, findings);
-        let is_master = address.id == 0;
-        if is_master {
+        if address.id == MASTER_ID {
             findings.extend(gap_findings(address, &status));
             let master = masters.iter().find(|master| master.address == address);
             archives.extend(master.map(|master| (master, status)));

@@ -44,7 +44,7 @@ pub(super) fn examine(node: &Node) -> Option<Finding> {
     Some(disk_finding)
 }
 
-/// Whether the problem belongs among the reasons of the disk's finding.
+/// Whether the disk's finding lists this problem as one of its reasons.
 fn is_about_disk(node: &Node, problem: &Problem) -> bool {
     match problem.kind {
         // A low-space warning counts, unless the disk is already full and the broker reports that it refuses sends.

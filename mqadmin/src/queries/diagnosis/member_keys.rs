@@ -30,8 +30,8 @@ const STATIC_KEYS: [&str; 7] = [
 /// Keys that matter only on a master. They are compared only if masters are elected, because a slave with a fixed role
 /// often leaves them unset.
 const MASTER_KEYS: [&str; 2] = ["flushDiskType", "minInSyncReplicas"];
-/// Only mini-MQ's brokers have this key. At Apache RocketMQ's brokers, only the retention keys are compared, because
-/// the defaults of the other keys differ from ours.
+/// A broker without this key is taken to be Apache RocketMQ's. Only its retention keys are compared, because the
+/// defaults of its other keys differ from ours.
 const MINIMQ_ONLY_KEY: &str = "maxHeldPulls";
 
 pub(super) fn examine(nodes: &[&Node], findings: &mut Vec<Finding>) {

@@ -4,6 +4,7 @@
 use minimq_common::acl::DIGEST_FIELD;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::internal::health::{IS_LONE_NODE, Impact, NEEDS_NO_SLAVE};
 
 use super::{Finding, Severity, causes, disks, finding};
@@ -318,8 +319,8 @@ pub(super) async fn check_accounts(
         }
     };
     let sets = alive.chunk_by(|member, other| same_set(member, other));
-    // The brokers are sorted, so a set's master (id 0) comes first.
-    for set in sets.filter(|members| members.len() > 1 && members[0].id == 0) {
+    // The brokers are sorted, so a set's master comes first.
+    for set in sets.filter(|members| members.len() > 1 && members[0].id == MASTER_ID) {
         for (first, broker) in differing_accounts(cx, set).await {
             findings.push(finding(
                 Severity::Warning,

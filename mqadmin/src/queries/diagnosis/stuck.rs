@@ -3,9 +3,9 @@
 //! same at every look.
 //!
 //! A member's queues share its threads, so a still queue may only be waiting for its turn. A message is therefore
-//! blamed only if it has been in a handler for the time of `--stuck`. In addition, the member must either
-//! finish other messages, or have enough threads and only this one still queue. If no message can be blamed, a member
-//! without progress gets a general finding.
+//! blamed only if it has been in a handler for the time of `--stuck`. In addition, the member must either finish other
+//! messages, or have enough threads and exactly one still queue. If no message can be blamed, a member without progress
+//! gets a general finding.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -339,7 +339,7 @@ async fn watch_receivers(
             true
         });
     }
-    // If several queues are still, also require that the broker has moved on to later messages (`cursor`).
+    // With several still queues, also require that the broker's delivery position, `cursor`, has passed later messages.
     let is_only_still_queue = still.len() == 1;
     still.retain(|queue| {
         queue.in_flight == 1 && (is_only_still_queue || queue.cursor - queue.oldest_offset > 1)

@@ -12,8 +12,8 @@ pub const CLUSTER_FIELD: &str = "catalogKeys";
 /// field too.
 pub const ORIGINS_FIELD: &str = "keyOrigins";
 
-/// The broker keys that the catalog may hold. They are copied from the broker's declarations, so that `mqadmin` need
-/// not depend on the broker. A test in the broker checks the copy.
+/// The configuration keys that the catalog may hold. They are copied from the broker's declarations, so that `mqadmin`
+/// need not depend on the broker. A test in the broker checks the copy.
 pub const CLUSTER_KEYS: &[&str] = &[
     "accessMessageInMemoryMaxRatio",
     "archiveDelayMillis",

@@ -172,11 +172,11 @@ mod tests {
 
     /// The proposals that create `topics` entries of `bytes` each. Each precondition is that a set's entry is absent.
     fn proposals(preconditions: usize, topics: usize, bytes: usize) -> Vec<Proposal> {
-        let conditions = (0..preconditions).map(|set| (format!("set/{set}"), None));
+        let absent_sets = (0..preconditions).map(|set| (format!("set/{set}"), None));
         let value = Some(Opaque("x".repeat(bytes)));
         let changes = (0..topics).map(|topic| (format!("topic/{topic}"), value.clone()));
         let proposals = Content::default().proposals(Edits {
-            values: conditions.chain(changes).collect(),
+            values: absent_sets.chain(changes).collect(),
             ..Edits::default()
         });
         assert!(

@@ -141,6 +141,7 @@ impl ToJson for Placements {
     }
 }
 
+/// Escapes spaces, because they separate the set names in the JSON of `Placements`.
 fn escaped(set: &str) -> String {
     set.replace('%', "%25").replace(' ', "%20")
 }
@@ -190,8 +191,8 @@ setting! {
         /// The sets at which the topic was deleted while other sets still have it, so that `mqadmin` can report an
         /// incomplete deletion. An update of the topic clears the list.
         deleted_at: BTreeSet<String> = "deletedAt";
-        /// The sets that have left the topic, but keep its messages. Normally a set that has the topic adds itself to
-        /// `sets` if it is missing there. These sets do not.
+        /// The sets that have left the topic, but keep its messages. Any other set that stores the topic adds itself to
+        /// `sets` if it is not listed there.
         left: BTreeSet<String> = "left";
         /// Whether `topicFilterType` is `MULTI_TAG`.
         multi_tag: bool = "multiTag";
@@ -281,7 +282,7 @@ setting! {
     /// A consumer group. Its settings (`SubscriptionGroupConfig`) are kept in `other`, which `setting!` adds for
     /// undeclared JSON fields. Only settings that differ from the defaults are stored.
     pub struct GroupEntry: Group {
-        /// Its consume modes, by topic.
+        /// The group's consume modes, by topic.
         modes: BTreeMap<String, ConsumeMode> = "modes";
     }
 }

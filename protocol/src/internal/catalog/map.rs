@@ -1,5 +1,5 @@
 //! The name servers' protocol for the catalog (codes 31100 to 31103). At this level a catalog is a versioned map of
-//! opaque values, with compare-and-set. The *leader* is the name server that leads their Raft group.
+//! opaque values, with compare-and-set.
 //!
 //! The body and the answer of each request:
 //!

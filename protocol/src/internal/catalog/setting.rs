@@ -13,7 +13,7 @@ wire_enum! {
     #[derive(PartialOrd, Ord)]
     pub enum Kind {
         Set = "set",
-        /// A tombstone, which tells all broker sets to delete a topic.
+        /// A tombstone.
         Mark = "mark",
         /// The catalog revision up to which old tombstones have been removed. A single entry, with an empty name.
         DroppedMarks = "droppedMarks",

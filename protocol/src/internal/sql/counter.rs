@@ -1,5 +1,5 @@
-//! Watches a where expression over many messages for signs of a mistake: a mismatch, or a property or body field that
-//! no message has, whose name may be misspelt.
+//! Counts the signs of a mistake in a where expression, over many messages: mismatches, and properties or body fields
+//! that no message has, which may be misspelt.
 //!
 //! For each message, the evaluator calls `start_message`, then `record` and `record_field` for the values that it
 //! reads, and then `finish_message`.

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use super::logic::try_chain;
+use super::logic::{AND, OR, try_chain};
 use super::number;
 use super::parser::{Constant, Expression, SearchKind};
 use super::value::Value;
@@ -61,18 +61,10 @@ pub(super) fn evaluate<'p>(
             negated,
         } => Some(search(within, needle, *kind, lookup)?.is_some_and(|found| found != *negated)),
         Expression::And(operands) => {
-            let short_circuit_on = false;
-            try_chain(
-                operands.iter().map(|part| evaluate(part, lookup)),
-                short_circuit_on,
-            )?
+            try_chain(operands.iter().map(|part| evaluate(part, lookup)), AND)?
         }
         Expression::Or(operands) => {
-            let short_circuit_on = true;
-            try_chain(
-                operands.iter().map(|part| evaluate(part, lookup)),
-                short_circuit_on,
-            )?
+            try_chain(operands.iter().map(|part| evaluate(part, lookup)), OR)?
         }
     })
 }
@@ -161,7 +153,7 @@ fn compare(left: Value<'_>, right: Value<'_>) -> EvalResult<Option<Ordering>> {
     }))
 }
 
-/// The comparison parses `text` as the type of `number`.
+/// Parses `text` as the type of `number`, and compares the two.
 fn compare_number_with_text(number: Value<'_>, text: &str) -> EvalResult<Option<Ordering>> {
     Ok(match number {
         Value::Int(n) => Some(

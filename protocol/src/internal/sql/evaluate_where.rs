@@ -9,21 +9,17 @@ use super::body::{Child, Document, Field, MAX_STEPS, UnreadableBody, children};
 use super::counter::MismatchCounter;
 use super::decimal::Decimal;
 use super::find::{PropertyLookup, PropertyNames};
-use super::logic::chain;
+use super::logic::{AND, OR, chain};
 use super::mismatch::{Expected, Mismatch, Subject, Type};
 use super::parser::{CompareOp, Constant, Expression, Function};
 use super::paths::{PathId, Paths, ROOT, Step};
 use super::value::Value;
 
-/// The work charged for comparing one array element. An evaluation may do at most [`MAX_STEPS`] units of work.
+/// The work charged for comparing one array element, in the unit of [`MAX_STEPS`].
 const WORK_PER_COMPARISON: usize = 10;
 
 /// `None` is SQL's unknown.
 type Truth = Option<bool>;
-
-/// The operand value at which `chain` stops, which selects its operator.
-const AND: bool = false;
-const OR: bool = true;
 
 #[derive(Clone, Copy)]
 struct Operand<'v> {

@@ -7,9 +7,9 @@ use super::paths::Step;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
-    /// Exactly as in RocketMQ. Numbers are Java's `int`, `long` and `double`.
+    /// A selector, exactly as in RocketMQ. Numbers are Java's `int`, `long` and `double`.
     Subscription,
-    /// Numbers are exact decimals.
+    /// A where expression. Numbers are exact decimals.
     Where,
 }
 

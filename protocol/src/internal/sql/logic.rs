@@ -2,7 +2,12 @@
 
 use std::convert::Infallible;
 
-/// Combines `operands` with AND if `short_circuit_on` is false, or with OR if it is true.
+/// As `short_circuit_on`: an AND stops at the first false operand.
+pub(super) const AND: bool = false;
+/// As `short_circuit_on`: an OR stops at the first true operand.
+pub(super) const OR: bool = true;
+
+/// Combines `operands` with [`AND`] or [`OR`].
 ///
 /// Evaluation stops at the first error, or at the first operand equal to `short_circuit_on`, which is then the result.
 /// Otherwise the result is unknown (`None`) if any operand is unknown.

@@ -230,7 +230,7 @@ impl Expression {
     }
 }
 
-/// An expression with the depth of its tree. A leaf has depth 1.
+/// An expression, and the depth of its tree. A leaf has depth 1.
 struct Node {
     expression: Expression,
     depth: usize,
@@ -668,7 +668,7 @@ impl Parser<'_> {
         {
             return Err(self.semantic_error("the lower bound of BETWEEN is above the upper one"));
         }
-        // See `MAX_COPIED_DEPTH`. Only a condition can be nested this deeply.
+        // Only a condition can be deeper than this limit, which is why the error names one.
         if value.depth > MAX_COPIED_DEPTH {
             return Err(self.semantic_error("BETWEEN needs a number on its left, not a condition"));
         }

@@ -104,7 +104,7 @@ impl<'v, V: Visitor> Tally<'v, V> {
         })
     }
 
-    /// Counts a finished segment. `ends` has each queue's next offset after it.
+    /// Counts a finished segment. `ends` has the id of each queue, and its next offset after the segment.
     pub(super) fn end_segment(&mut self, segment: &Segment, ends: &[(i32, i64)]) {
         for &(queue_id, end) in ends {
             self.skip_to(queue_id, end);

@@ -1,8 +1,7 @@
 //! The part of a search that reads new messages, from the cursor on.
 //!
 //! A new message is usually selected for delivery or dropped by a filter. It becomes pending without a delivery if it
-//! is *parked* (a retry that is reserved for another topic's worker), or *blocked* (it must wait for earlier messages
-//! of its message group).
+//! is parked, or if it is *blocked*: it must wait for earlier messages of its message group.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -37,7 +36,7 @@ struct QueueScan {
     /// The number of pending messages that have not had a delivery attempt.
     untried: i64,
     /// The hashes of the message groups in which this search has made a message pending.
-    pending_group_keys: HashSet<u32>,
+    pending_group_hashes: HashSet<u32>,
 }
 
 impl Search<'_> {
@@ -46,7 +45,7 @@ impl Search<'_> {
             id,
             cursor: queue.cursor(),
             untried: queue.untried(),
-            pending_group_keys: HashSet::new(),
+            pending_group_hashes: HashSet::new(),
         });
         let Some(mut scan) = scan else {
             return Ok(());
@@ -165,7 +164,7 @@ impl Search<'_> {
             0
         };
         let mut must_wait = || {
-            let is_first_of_group = scan.pending_group_keys.insert(group_hash);
+            let is_first_of_group = scan.pending_group_hashes.insert(group_hash);
             !is_first_of_group
                 || self.remaining_count() == 0
                 || self

@@ -146,9 +146,9 @@ impl<'w> Search<'w> {
         }
     }
 
-    /// `attempts` is the number of the message's earlier deliveries from this queue. `order_key` is the hash of its
+    /// `attempts` is the number of the message's earlier deliveries from this queue. `group_hash` is the hash of its
     /// message group for ordered delivery, or else 0.
-    fn select(&mut self, queue: QueueRef, message: MessageView, attempts: u32, order_key: u32) {
+    fn select(&mut self, queue: QueueRef, message: MessageView, attempts: u32, group_hash: u32) {
         self.made_progress = true;
         self.selected_bytes += message.size();
         let failures = attempts.max(message.reconsume_times().max(0) as u32);
@@ -156,7 +156,7 @@ impl<'w> Search<'w> {
             queue,
             message,
             failures,
-            order_key,
+            group_hash,
         });
     }
 

@@ -1,6 +1,5 @@
 //! The part of a search that handles due messages. A message whose holder is still alive gets its invisible time
-//! renewed. Any other is redelivered, dead-lettered, dropped by the group's filter, or *parked*. All topics of a group
-//! share its retry queue, and a retry of another topic is parked there until the group receives from that topic.
+//! renewed. Any other is redelivered, dead-lettered, dropped by the group's filter, or parked.
 
 use std::ops::Range;
 
@@ -64,7 +63,7 @@ impl Search<'_> {
                     .take(self.remaining_count())
                     .collect();
             };
-            // In the retry queue, also take runs that are parked for other topics but whose messages have been deleted.
+            // In a retry queue, also take runs that are parked for other topics but whose messages have been deleted.
             // Those topics may never be consumed again, and the runs would then stay forever.
             let deleted = queue.runs().take_while(|(start, _)| *start < queue_start);
             let is_parked_for_other_topic =

@@ -39,7 +39,7 @@ pub(super) struct FaultRules {
     pub(super) capacity: Option<u64>,
     /// Free bytes that are reserved for root.
     pub(super) reserved: u64,
-    /// Whether mapping a file gives a private copy, as the store uses on copy-on-write file systems.
+    /// Whether mapping a file gives a private copy, as it does on copy-on-write file systems.
     pub(super) maps_copies: bool,
     pub(super) used: u64,
     pub(super) refused_allocations: u64,

@@ -4,8 +4,7 @@
 //! 1. If the record's header is damaged, `end_despite_damaged_head` tries to find the record's end anyway.
 //! 2. `starts_torn_tail` checks for a torn tail. If there is one, the log ends.
 //! 3. Otherwise the scan looks for the next record: with `skip_damaged_record` if it knows the damaged record's end,
-//!    and else with `resync`. If there is none, the log ends. If there is one, the skipped range is added to
-//!    `suspects`.
+//!    and else with `resync`. If no record follows, the log ends. Otherwise the skipped range is added to `suspects`.
 //! 4. At the next intact record, `confirm_holes` turns all suspects into holes. If none comes, the log ends at the
 //!    first suspect.
 //!
@@ -31,7 +30,8 @@ use crate::recovery::tail::TornWrites;
 
 /// This many bytes after the log's end are searched to find out whether truncation discards any data.
 const TRAILING_SEARCH_BYTES: i64 = 4 << 20;
-const SEARCH_CHUNK_LEN: usize = 1 << 16;
+/// `has_data_after` checks this many bytes at a time for zeros.
+const ZERO_CHECK_BYTES: usize = 1 << 16;
 
 #[derive(Clone)]
 pub(super) struct Suspect {
@@ -245,13 +245,13 @@ impl Pass<'_, '_> {
                 self.scan.file_start(end) + self.scan.config.mapped_file_size_commit_log as i64;
             return Ok(self
                 .scanner
-                .peek(next_file_start, SEARCH_CHUNK_LEN)?
+                .peek(next_file_start, ZERO_CHECK_BYTES)?
                 .iter()
                 .any(|byte| *byte != 0));
         }
         let mut at = end;
         while at < end + TRAILING_SEARCH_BYTES {
-            let bytes = self.scanner.peek(at, SEARCH_CHUNK_LEN)?;
+            let bytes = self.scanner.peek(at, ZERO_CHECK_BYTES)?;
             if bytes.iter().any(|byte| *byte != 0) {
                 return Ok(true);
             }

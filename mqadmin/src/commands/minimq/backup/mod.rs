@@ -27,7 +27,7 @@ use crate::options::values::refuse_without;
 use crate::output::report::warn;
 use crate::syntax::command::{CommandSpec, Run};
 
-/// Bounds the memory that a transfer uses.
+/// Bounds the memory that a backup, restore or standby uses.
 const MAX_CONCURRENT_PARTS: usize = 4;
 const PASSPHRASE_VARIABLE: &str = "MINIMQ_BACKUP_PASSPHRASE";
 /// Only this many bytes of a passphrase file are used. Changing the number would make some existing backups

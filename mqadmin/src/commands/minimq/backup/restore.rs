@@ -52,7 +52,7 @@ fn runs_for(runs: &[Run], until: Option<i64>) -> (Run, Run) {
     else {
         return (runs[runs.len() - 1], runs[runs.len() - 1]);
     };
-    // `last` is the first run after `until`, because that run has copied the end of the wanted log. But by then the
+    // `last` is the first run after `until`, because no earlier run has all records up to `until`. But by then the
     // broker may have deleted old messages that it still had at `until`. So `base` is the previous run, unless the
     // backup lacks a range of the log between the two.
     let before = runs[..first_later]

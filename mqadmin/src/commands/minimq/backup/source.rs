@@ -12,7 +12,7 @@ use crate::connection::context::Context;
 use crate::connection::target::broker_of_only_set;
 use crate::failure::Failure;
 
-/// The most bytes that are read at once. More would not make a copy faster.
+/// The size of one read. Larger reads would not make copying faster.
 const PART_BYTES: i64 = LONGEST_LOG_READ / 2;
 
 /// A part has at most `PART_BYTES`, and lies within one log file.

@@ -31,7 +31,7 @@ use crate::output::text;
 use crate::syntax::command::Outcome;
 
 /// The minimum number of parts between two saves of the progress file. Each save rewrites the whole file, so a long run
-/// also waits until the unsaved parts are 1/256 of all its parts.
+/// saves less often: only when 1/256 of its parts so far are unsaved.
 const PARTS_PER_PROGRESS_SAVE: usize = 16;
 
 /// The lengths of the part files in the backup's folder `log`, by file name.
@@ -67,8 +67,7 @@ impl Copier<'_> {
         Manifest::empty(self.log_info.broker_name, self.log_info.file_size)
     }
 
-    /// Returns the reason if the parts in `manifest` do not come from the broker's current log. New parts could then
-    /// not continue them.
+    /// Returns why the broker's current log does not continue the parts in `manifest`, or `None` if it does.
     async fn find_mismatch(&self, manifest: &Manifest) -> Result<Option<String>, Failure> {
         let log_info = &self.log_info;
         if manifest.broker != log_info.broker_name {

@@ -37,7 +37,7 @@ fn associated_data(broker: &str, time: i64) -> String {
     format!("{broker} {time}")
 }
 
-/// Of the runs that saved users, the time of the last one up to `until`. If all are later, the time of the first.
+/// The time of the last run up to `until` that saved users. If only later runs did, the time of the earliest of them.
 pub(super) async fn saved_time(
     storage: &BackupStorage,
     manifest: &Manifest,

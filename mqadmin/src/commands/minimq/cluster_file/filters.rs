@@ -265,8 +265,8 @@ impl Planner<'_> {
         desired
     }
 
-    /// Returns the highest version number that refers to this module at every set that has the number. If there is
-    /// none, returns the next unused number.
+    /// Returns the highest version number under which this module is deployed or planned, and which no set uses for
+    /// another module. If there is none, returns the next unused number.
     fn version_number_for(&self, name: &str, hash: &str) -> i32 {
         let all = self
             .sets

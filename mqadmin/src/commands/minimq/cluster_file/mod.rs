@@ -202,7 +202,7 @@ fn changes_report(changes: &[&Change], summary_suffix: &str) -> Report {
     }
     targets_by_change
         .values_mut()
-        .for_each(|sets| sets.sort_unstable());
+        .for_each(|targets| targets.sort_unstable());
     let mut report = Report::default();
     let mut json = Vec::new();
     for (&(subject, is_new, details), targets) in &targets_by_change {

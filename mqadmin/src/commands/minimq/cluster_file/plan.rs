@@ -1,5 +1,4 @@
-//! `Plan`: the changes that make a cluster match its file, the file's errors, and the changes that could lose
-//! messages (*losses*).
+//! `Plan`: the changes that make a cluster match its file, the file's errors, and the changes that could lose messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -42,8 +41,7 @@ pub(super) struct Change {
     pub(super) request: Request,
 }
 
-/// The request that applies a change. Of the attributes of a topic, group or account, it carries only the changed ones,
-/// as `+key`.
+/// The request that applies a change. It carries only the attributes that change, each as `+key`.
 pub(super) enum Request {
     Topic(FullTopic),
     OrderConfig {

@@ -64,8 +64,8 @@ impl<'c> Step<'c> {
     }
 }
 
-/// Groups the changes of broker sets into lists of steps, one list for each master. All changes of the catalog share
-/// the proposer's list, to keep their order. A step goes to its own `Step::addr`, which may differ from the list's key.
+/// Groups the changes of broker sets into lists of steps, by master's address. All changes of the catalog are in the
+/// proposer's list, to keep their order. But a step is sent to its `Step::addr`, which may be another master.
 fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
     let mut by_master = BTreeMap::<&str, Vec<Step<'_>>>::new();
     let mut step_index_by_change = BTreeMap::new();

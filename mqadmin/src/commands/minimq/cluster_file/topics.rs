@@ -38,7 +38,7 @@ pub(super) async fn plan(
     );
     let existing_config = sets.iter().find_map(|set| set.topics.get(name));
     let mut planned_configs = PlannedConfigs::new();
-    let mut is_resized = false;
+    let mut has_new_queue_count = false;
     let mut write_queues = WriteQueues::new();
     let catalog = state.catalog.as_ref().filter(|_| has_placements(name));
     // With a catalog, `TopicPlan::risks` identifies a set by its name. Without one, it uses the master's address.
@@ -82,9 +82,10 @@ pub(super) async fn plan(
             queues.read_queue_nums = before.read_queue_nums;
             queues.write_queue_nums = 0;
         }
-        is_resized |= before.map(|topic| topic.write_queue_nums) != Some(after.write_queue_nums);
+        has_new_queue_count |=
+            before.map(|topic| topic.write_queue_nums) != Some(after.write_queue_nums);
         planned_configs.insert(id_of(set), (*after.base).clone());
-        // The order configuration keeps its counts for inactive sets, and for sets that the topic is still leaving.
+        // Skip inactive sets, and sets that the topic is still leaving: the order configuration keeps their counts.
         if (after.write_queue_nums > 0 || !state.is_topic_leaving(set, name))
             && state.is_active(set)
         {
@@ -95,7 +96,7 @@ pub(super) async fn plan(
     let current_configs = sets
         .iter()
         .filter_map(|set| Some((id_of(set), set.topics.get(name)?.clone())));
-    let change = TopicPlan {
+    let topic_plan = TopicPlan {
         name,
         catalog,
         before: &current_configs.collect(),
@@ -104,7 +105,7 @@ pub(super) async fn plan(
             .get("reserve.time")
             .and_then(|hours| hours.parse().ok()),
     };
-    for risk in change.risks(cx).await {
+    for risk in topic_plan.risks(cx).await {
         let path = path_of(name, entry, risk.setting_path());
         // A new queue count could break a topic's order. `apply` avoids that by taking the steps of `topic resize`.
         if plan.add_risk(cx, &format!("topic {name}"), &path, &risk) == Reaction::Resize {
@@ -113,7 +114,7 @@ pub(super) async fn plan(
         }
     }
     // Even if the file omits `order`, an existing topic's order configuration must follow its queue counts.
-    if entry.order.is_some() || existing_config.is_some() && is_resized {
+    if entry.order.is_some() || existing_config.is_some() && has_new_queue_count {
         plan_order(cx, plan, name, entry.order, write_queues).await?;
     }
     Ok(())
@@ -167,7 +168,7 @@ fn chosen_sets<'s>(
     entry: &Topic,
 ) -> Vec<&'s SetState> {
     let path = ["topics", name, "sets"];
-    // The catalog manages topics with placements, so they can change while a set is down. Other topics need the set's
+    // A topic with placements changes through the catalog, even while a set is down. Other topics need the set's
     // master.
     let takes_topic = |set: &&SetState| match has_placements(name) {
         true => state.is_active(set) || set.topics.contains_key(name),

@@ -83,7 +83,7 @@ fn plan_user(
     let mut after = scratch_users.get(name).ok()??;
     let mut old_settings = before.map(user_settings);
     let mut new_settings = user_settings(&after);
-    // `after` has no password. Add the password only if it changes, and show placeholders for it in the diff.
+    // `Users::get` omits the password. Add it only if it changes, and show placeholders for it in the diff.
     if before.is_none_or(|before| before.password != user.password) {
         after.password.clone_from(&user.password);
         if let Some(old_settings) = &mut old_settings {
@@ -194,7 +194,7 @@ pub(super) fn plan_quotas(plan: &mut Plan, sets: &[SetState], file: &ClusterFile
             let Some(changes) = prefixed_changes(before, Some(quotas.clone())) else {
                 continue;
             };
-            // With `plain_acl.yml`, an account need not be a user.
+            // An account must be a user, unless the broker reads accounts from `plain_acl.yml`.
             if !set.access.has_acl_file
                 && !set.access.users.contains_key(account)
                 && !file.users.contains_key(account)

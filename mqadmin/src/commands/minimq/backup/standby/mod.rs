@@ -120,8 +120,8 @@ pub(crate) async fn follow(cx: &Context, args: &FollowArgs) -> Outcome {
                     last_status = status;
                 }
             }
-            // Retry, except with `--once`, or if the source has never answered: a failure is then more likely the
-            // user's mistake than an outage.
+            // Retry, except with `--once` or if the source has never answered. Before its first answer, a failure is
+            // more likely the user's mistake than an outage.
             Err(RoundFailure::Passing(failure))
                 if !(args.once || is_new && folder.read()?.is_none()) =>
             {
@@ -310,7 +310,7 @@ pub(crate) async fn promote(cx: &Context, args: &PromoteArgs) -> Outcome {
         .line("If the set has an archive, run `mqbroker --restore-archive` before that start."))
 }
 
-/// Catches up while the source still serves, fences it, and copies the rest.
+/// Catches up while the source still serves clients, then fences the source and copies the rest of its log.
 async fn take_over(
     cx: &Context,
     follower: &mut Follower<'_>,

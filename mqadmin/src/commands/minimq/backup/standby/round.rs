@@ -61,7 +61,7 @@ pub(super) struct Follower<'f> {
 }
 
 struct OpenCopy {
-    /// The state as last saved to disk.
+    /// Between rounds, equals the state on disk.
     state: State,
     log: Restoring,
     /// The source's answer in the last round. With `None`, the next round fetches the queue list and the users.
@@ -122,8 +122,8 @@ impl<'f> Follower<'f> {
             users.write_to_store(&self.folder.root)?;
         }
         self.copy(&source, &mut open, range.end).await?;
-        // Give up the log files that the source has deleted, but only after copying. Before the source deletes files,
-        // it appends a snapshot and their pending timers to its log, and the copy needs those records.
+        // Move the copy's start past the log files that the source has deleted, but only after copying. Before deleting
+        // files, the source appends a snapshot and the files' pending timers to its log. The copy needs those records.
         if range.first > open.state.first {
             (open.state.first, open.state.start_list) = (range.first, open.state.newest_list);
         }
