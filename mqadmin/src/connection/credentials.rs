@@ -127,20 +127,30 @@ fn parse_tools_file(text: &str) -> ToolsFile {
         let Some((key, value)) = line.split_once(':') else {
             continue;
         };
-        let without_comment = value.split(" #").next().unwrap_or_default().trim();
-        let unquoted = ['"', '\'']
-            .iter()
-            .find_map(|quote| without_comment.strip_prefix(*quote)?.strip_suffix(*quote))
-            .unwrap_or(without_comment);
         let field = match key.trim() {
             "accessKey" => &mut file.access_key,
             "secretKey" => &mut file.secret_key,
             "securityToken" => &mut file.security_token,
             _ => continue,
         };
-        *field = Some(unquoted.to_owned());
+        *field = Some(bare_value(value).to_owned());
     }
     file
+}
+
+/// Strips a value's quotes and its comment. A ` #` between the quotes belongs to the value.
+fn bare_value(text: &str) -> &str {
+    let mut possible_ends = text
+        .match_indices(" #")
+        .map(|(at, _)| at)
+        .chain([text.len()]);
+    let quoted = possible_ends.find_map(|end| {
+        let value = text[..end].trim();
+        ['"', '\'']
+            .into_iter()
+            .find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote))
+    });
+    quoted.unwrap_or_else(|| text.split(" #").next().unwrap_or_default().trim())
 }
 
 #[cfg(test)]
@@ -158,5 +168,12 @@ mod tests {
         assert_eq!(quoted.secret_key.as_deref(), Some("x:y"));
         assert_eq!(quoted.security_token, None);
         assert!(parse_tools_file("# nothing\n\n").access_key.is_none());
+    }
+
+    #[test]
+    fn a_hash_between_quotes_starts_no_comment() {
+        let file = parse_tools_file("accessKey: 'a #b' # it's mine\nsecretKey: \"x\"y #z\"\n");
+        assert_eq!(file.access_key.as_deref(), Some("a #b"));
+        assert_eq!(file.secret_key.as_deref(), Some("x\"y #z"));
     }
 }
