@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::support::{Lab, WAIT, rows};
+use super::support::{Lab, WAIT, bare, rows};
 use super::terminal::on_terminal;
 
 #[test]
@@ -273,4 +273,21 @@ fn a_topic_may_have_no_queues_to_write_to() {
     );
     let route = lab.json("topicRoute -t Drained");
     assert_eq!(route["queueDatas"][0]["writeQueueNums"], 0, "{route}");
+}
+
+#[test]
+fn a_deletion_that_misses_a_name_server_does_not_report_the_route_as_deleted() {
+    let lab = Lab::start(&[], 1);
+    lab.topic("Half", 1);
+    let down = minimq_testkit::ports::unused_address();
+    let run = bare(&format!(
+        "deleteTopic -c DefaultCluster -t Half -n {};{down}",
+        lab.name_server()
+    ));
+    assert_eq!(run.status, 4, "{run:?}");
+    assert!(run.err.contains(&down.to_string()), "{run:?}");
+    assert_eq!(
+        run.out,
+        "delete topic [Half] from cluster [DefaultCluster] success.\n"
+    );
 }

@@ -589,7 +589,7 @@ pub(crate) struct TopicDeleted {
     pub(crate) brokers: Vec<String>,
     /// The cluster, if all its sets have deleted the topic.
     pub(crate) whole_cluster: Option<String>,
-    /// Whether the topic's route was deleted too.
+    /// Whether all name servers have deleted the topic's route.
     pub(crate) at_name_servers: bool,
     pub(crate) warning: Option<String>,
     pub(crate) failures: Vec<String>,
@@ -655,7 +655,6 @@ pub(super) async fn delete_in_cluster(
                     .delete_topic_at_name_server(server, topic, Some(cluster))
             })
             .await;
-        at_name_servers = deleted.is_ok();
         errors = match deleted {
             Ok((_, failures)) => failures,
             Err(failure) => vec![format!(
@@ -663,6 +662,7 @@ pub(super) async fn delete_in_cluster(
                 failure.describe()
             )],
         };
+        at_name_servers = errors.is_empty();
     }
     // A master may have deleted the topic but failed to clean up after it. Report those problems too.
     errors.extend(
