@@ -217,9 +217,11 @@ fn refuse_security_variables(set_options: &[String]) -> Result<(), String> {
         let is_set_in_environment =
             std::env::var(&name).is_ok_and(|value| value.trim().eq_ignore_ascii_case(secure_value));
         if is_set_in_environment && !set_options.contains(&pair) {
-            return Err(format!(
-                "{name} has no effect on this program: add --set {pair}"
-            ));
+            let remedy = match remedy_for_derived(key) {
+                Some(_) => "use --key instead of --insecure, or unset the variable".to_owned(),
+                None => format!("add --set {pair}"),
+            };
+            return Err(format!("{name} has no effect on this program: {remedy}"));
         }
     }
     Ok(())

@@ -63,6 +63,20 @@ fn wrong_options_are_refused_before_anything_is_written() {
 }
 
 #[test]
+fn an_insecure_node_refuses_a_security_variable_with_a_remedy_that_it_accepts() {
+    let machines = Machines::new(1);
+    for (key, value, remedy) in [
+        ("aclEnable", "true", "use --key instead of --insecure"),
+        ("tls.server.mode", "enforcing", "add --set tls.server.mode"),
+    ] {
+        let variable = minimq_common::config::environment_name(key);
+        let mut command = machines.command(0, &[0], "--insecure");
+        let refusal = finish(command.env(&variable, value));
+        assert_says(&refusal.err, &[&variable, remedy]);
+    }
+}
+
+#[test]
 fn another_key_list_or_clock_is_named() {
     let mut machines = Machines::new(3);
     machines.key("other.key");
