@@ -178,10 +178,10 @@ impl Client {
             return connection.call(request, timeout).await;
         }
         let code = request.code;
-        let deadline = Instant::now() + timeout;
-        match tokio::time::timeout_at(deadline, Box::pin(self.connect(addr))).await {
+        let started = Instant::now();
+        match tokio::time::timeout(timeout, Box::pin(self.connect(addr))).await {
             Ok(connection) => {
-                let left = deadline.saturating_duration_since(Instant::now());
+                let left = timeout.saturating_sub(started.elapsed());
                 let mut outcome = connection?.call(request, left).await;
                 // Name the caller's whole timeout in the error, because connecting may have left only a small part of
                 // it for the request.

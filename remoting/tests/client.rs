@@ -52,6 +52,15 @@ async fn many_callers_share_one_connection_and_each_has_its_own_answer() {
 }
 
 #[tokio::test]
+async fn a_call_that_must_connect_accepts_the_longest_timeout() {
+    let (_, server) = serve(Limits::default());
+    let addr = server.local_addr().to_string();
+    let client = Client::new(ClientConfig::default()).unwrap();
+    let answer = client.call(&addr, echo("first"), Duration::MAX).await;
+    assert_eq!(answer.unwrap().body, "first");
+}
+
+#[tokio::test]
 async fn the_configured_encoding_is_used_for_every_request() {
     let (probe, server) = serve(Limits::default());
     let addr = server.local_addr().to_string();
