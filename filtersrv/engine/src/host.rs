@@ -470,6 +470,7 @@ fn read_utf16_string(memory: &[u8], at: i32) -> Option<String> {
 fn abort(memory: &[u8], message: i32, file: i32, line: i32, column: i32) -> Failure {
     let text = read_utf16_string(memory, message).unwrap_or_default();
     let file = read_utf16_string(memory, file).unwrap_or_default();
+    let [text, file] = [text, file].map(|part| sanitize_line(part.as_bytes()));
     Failure::Aborted(format!("{text} ({file}:{line}:{column})"))
 }
 

@@ -631,8 +631,8 @@ fn instances_and_their_memory_are_bounded_over_all_filters() {
 }
 
 #[test]
-fn an_abort_of_assemblyscript_is_a_failure_with_its_text() {
-    let units: String = "bad input"
+fn an_abort_of_assemblyscript_is_a_failure_with_its_text_on_one_line() {
+    let units: String = "bad\ninput"
         .encode_utf16()
         .map(|u| format!("\\{:02x}\\{:02x}", u & 255, u >> 8))
         .collect();
