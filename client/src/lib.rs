@@ -116,7 +116,7 @@
 //! [`route`], then `producer/` and `consumer/`, whose pure parts are [`rebalance`] and `process_queue`. [`admin`] is
 //! independent of these.
 
-// Terms of the code. The `mod.rs` of each folder named below has more.
+// Terms of the code.
 //
 // - A *refusal* is a server's answer with an error code (`Error::Refused`), unlike a timeout or a network error.
 // - A broker's *fingerprint* identifies it, so that a client notices an address that leads to another cluster.
@@ -129,19 +129,32 @@
 // - The *budget* limits the bytes of the message bodies that a consumer holds, in all its queues together.
 // - A consumer is *polled* if the application asks it for messages, instead of giving it a handler.
 // - A queue's *start offset* is where the group begins in it, such as the queue's end for a new group.
+// - A queue is *stalled* if one message keeps it from advancing for too long.
 //
 // In `consumer/pulling/`:
-// - A queue's *slot* is the state that lasts as long as the queue is assigned to this consumer, even across a seek.
-// - Before a seek, or before the consumer gives it up, a queue *drains*: only the messages in progress may finish.
+// - A queue is *assigned* when a rebalance or the application selects it, and *revoked* when it is taken away.
+// - An assigned queue is *acquired*, or *owned*, once it is locked at the broker and its start offset is known.
+// - A queue's *slot* is the state that lasts as long as the queue is assigned. The slot holds an `AssignedQueue`, the
+//   state of consuming from one start offset, which a seek replaces.
+// - Before a seek, and when it is revoked, a queue *drains*: nothing more is pulled or handed to the application, and
+//   the messages in progress may finish.
+// - To *hand over* a drained queue is to commit its offset and unlock it.
 // - The *lease* says whether the consumer can still be sure that it holds a queue's lock at the broker.
+// - A message is *unfinished* from its pull until its consumption has ended.
+// - To *send back* a failed message is to return it to the broker, for a retry or as a dead letter.
 //
 // In `consumer/receiving/`:
 // - A *source* is one topic at one broker.
-// - To *settle* a message is to acknowledge, retry or reject it, or to give it back before the application has seen it.
+// - A *receipt* identifies one delivery of a message.
+// - To *give back* a message is to make it visible again at once, before the application has seen it. The delivery
+//   then does not count as an attempt.
+// - To *settle* a message is to acknowledge, retry or reject it, or to give it back.
 //
 // In `producer/`:
 // - An in-flight *permit* is a unit of the semaphore that limits a producer's concurrent sends to `max_in_flight`.
 // - A broker is *hung* if a send to it has timed out, and it has not answered since.
+// - A topic with `dedup.window` *deduplicates*: a broker set drops a repeated message if it has stored the first copy.
+// - A batch is *open* while it is being filled. Its first message waits for others for up to the *linger* time.
 
 #![forbid(unsafe_code)]
 

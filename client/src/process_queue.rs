@@ -1,7 +1,7 @@
 //! A consumer's buffer for one queue (`ProcessQueue` of RocketMQ 4.9.8). It uses no clocks or I/O.
 //!
-//! A message is *unfinished* from its pull until its consumption has ended. Until it is taken for consumption, it is
-//! also *waiting*. The committed offset never passes an unfinished message.
+//! An unfinished message is *waiting* until it is taken for consumption. The committed offset never passes an
+//! unfinished message.
 
 use std::collections::{BTreeMap, VecDeque};
 

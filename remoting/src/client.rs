@@ -273,7 +273,7 @@ impl Client {
         opener.open(addr, attempt).await.map(NewConnection::accept)
     }
 
-    /// Opens a new connection, bypassing the opener and the backoff.
+    /// Opens a new connection, bypassing the backoff and the `Opener` hook that customises connecting.
     pub(crate) async fn dial(
         &self,
         addr: &str,

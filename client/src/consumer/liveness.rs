@@ -34,7 +34,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const WATCH_AFTER: Duration = Duration::from_millis(20);
 /// How often a long poll at an unresponsive server checks for an alternative server.
 const FAILOVER_CHECK_INTERVAL: Duration = Duration::from_millis(400);
-/// Time limit of a long poll, in addition to its hold time.
+/// Time limit of a long poll, in addition to its *hold time*: how long the server may leave the poll unanswered.
 pub(super) const LONG_POLL_MARGIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy)]

@@ -2,11 +2,6 @@
 //! module `running` starts and stops. A consumer works in pull mode (`pulling`) or in receive mode (`receiving`). The
 //! other modules support both.
 //!
-//! Terms of this folder, besides those in `lib.rs`:
-//!
-//! - The *hold time* is how long the server may leave a pull or receive request unanswered.
-//! - A queue is *stalled* if one message keeps it from advancing for too long.
-//!
 //! `tests/layers.rs` enforces which module may import which.
 
 mod absent_sets;

@@ -1,4 +1,4 @@
-//! The HTTP request to the endpoint.
+//! The HTTP request that downloads the name servers' addresses.
 
 use std::io::Read;
 use std::time::Duration;

@@ -2,14 +2,6 @@
 //!
 //! Begin reading at `handle`, which has the public methods, and then `send`, the retry loop. `fast_path` handles the
 //! common case of a single attempt.
-//!
-//! Terms of this folder:
-//!
-//! - An *unconfirmed* message was stored, but its flush or replication was not confirmed.
-//! - A topic with the attribute `dedup.window` *deduplicates*: a broker set drops a repeated message if it has stored
-//!   the first copy. The broker's answer then has *placements*, which say where each message is stored and whether it
-//!   is a duplicate.
-//! - A batch is *open* while it is being filled. Its first message waits for others for up to the *linger* time.
 
 mod batch;
 mod batcher;

@@ -30,8 +30,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct QuotaWaitQueues {
-    /// The key is a hash of the topic, the broker and, for ordered sends, the message queue's id. A wait queue exists
-    /// while it has sends.
+    /// The key is a hash of the topic, the broker and, if the caller has chosen the message queue, that queue's id.
+    /// A wait queue exists while it has sends.
     by_key: Mutex<HashMap<u64, WaitQueue>>,
     hasher: RandomState,
     next_ticket: AtomicU64,

@@ -11,8 +11,8 @@ use crate::core::header_of;
 use crate::error::{Error, Result};
 use crate::settings::Settings;
 
-/// If the send has duplicates, the broker answers with placements: a comma-separated list with `QUEUE:OFFSET` for each
-/// new message, and `QUEUE:OFFSET:FIRST_KEY` for each duplicate.
+/// If the send has duplicates, the broker answers with *placements*: a comma-separated list with `QUEUE:OFFSET` for
+/// each new message, and `QUEUE:OFFSET:FIRST_KEY` for each duplicate.
 ///
 /// A new field would break programs that construct or destructure a `SendReceipt`. So the placements are packed into
 /// `transaction_id`, as `repeats=PLACEMENTS ID`. `ID` is the broker's transaction id or recall handle, if any.

@@ -259,7 +259,7 @@ impl ProducerState {
             if !error.never_sent() {
                 maybe_stored_error = Some(error);
             }
-            // Only the first retry may go without a pause. Later ones wait even if `backoff` is zero.
+            // The first retry starts at once if `backoff` is zero. Every other retry waits at least `INITIAL_BACKOFF`.
             if attempts.total_attempts > 1 || !backoff.is_zero() {
                 attempts.backoff = (attempts.backoff * 2).min(MAX_BACKOFF);
                 tokio::time::sleep(backoff.max(INITIAL_BACKOFF)).await;
@@ -303,8 +303,8 @@ impl ProducerState {
             attempts.maybe_stored_in =
                 broker.map(|broker| MessageQueue::new(topic, &**broker, attempts.queue_id));
         }
-        // Pinning is pointless if the error allows no retry. `may_retry` is false for a fixed queue until the send is
-        // pinned, so call it as if the target were `Any`.
+        // Pin the send only if the error allows a retry. With the real target, `may_retry` could forbid the retry just
+        // because a fixed-queue send is not pinned yet. Passing `SendTarget::Any` leaves out that rule.
         let may_pin = attempts.maybe_stored_in.is_some()
             && !attempts.pinned_to_queue
             && self.may_retry(error, &SendTarget::Any, attempts);
@@ -429,8 +429,8 @@ impl ProducerState {
         self.evaluate_attempt(&addr, result, attempts, may_resend_unconfirmed)
     }
 
-    /// The queue that deduplication demands, if any: that of a pinned send, or one in the home set of the message's
-    /// `DEDUP_ID` (see `dedup`).
+    /// The queue that deduplication demands, if any: that of a pinned send, or a queue of the one broker set that gets
+    /// all messages with this `DEDUP_ID`.
     async fn required_queue(
         &self,
         route: &Route,

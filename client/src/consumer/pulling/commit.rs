@@ -25,7 +25,8 @@ pub(super) async fn commit(
 ) -> Result<SideEffects> {
     let mut last = queue.last_commit.lock().await;
     let offset = queue.committable();
-    // A one-way commit gets no answer and may have been lost, so it does not make a confirmed commit unnecessary.
+    // A confirmed commit waits for the broker's answer. A one-way commit does not, and may have been lost, so it cannot
+    // replace a confirmed commit.
     let is_up_to_date = last.offset == Some(offset)
         && match kind {
             CommitKind::Confirmed => last.is_confirmed,

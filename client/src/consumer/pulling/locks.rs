@@ -70,7 +70,8 @@ impl QueueLocks {
         }
     }
 
-    /// Asks for the lock and renews it, until the returned claim is released.
+    /// Returns a *claim*: a standing request for the queue's lock, whether or not the broker has granted it. The lock
+    /// is requested and renewed until the claim is released.
     pub(super) fn claim(&self, queue: &MessageQueue) -> LockClaim {
         let broker_locks = self.broker_locks(queue);
         let (state, receiver) = watch::channel(LockState::Requested);

@@ -65,6 +65,7 @@ pub(in crate::consumer) struct AssignedQueue {
     pub(in crate::consumer) queue: Arc<MessageQueue>,
     /// `None` if the consumer does not share queues with its group.
     pub(super) lease: Option<Lease>,
+    /// Detects that the broker's queue has diverged from what this consumer has read.
     pub(super) continuity: Continuity,
     state: Mutex<State>,
     /// Locked during a commit, so that an older offset never follows a newer one.
