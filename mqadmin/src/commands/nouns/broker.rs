@@ -52,7 +52,7 @@ pub(super) const NOUN: Noun = Noun {
 
 #[derive(Args)]
 struct BrokerArgs {
-    /// The name of a set, which means its master, the name of a node, or host:port
+    /// A set's name (for its master), a node's name, or host:port
     broker: String,
 }
 
@@ -60,10 +60,10 @@ struct BrokerArgs {
 struct DescribeArgs {
     #[command(flatten)]
     broker: BrokerArgs,
-    /// Lists all keys; the default in a pipe
+    /// Lists all settings (the default in a pipe)
     #[arg(long)]
     all: bool,
-    /// Lists only the keys that differ from their defaults, with their origins; the default on a terminal
+    /// Lists only non-default settings, and where each comes from (the default on a terminal)
     #[arg(long, conflicts_with = "all")]
     changed: bool,
 }

@@ -19,7 +19,7 @@ pub(super) const NOUN: Noun = Noun {
         Verb::Command(super::cluster_clients::CLIENTS),
         Verb::Command(CommandSpec {
             name: "cluster alter",
-            about: "Change settings of all brokers; with a catalog, also of later ones",
+            about: "Change settings of all brokers; a catalog also applies them to new brokers",
             example: "cluster alter --set maxMessageSize=1048576",
             confirmation: None,
             run: &Run::of(alter),
@@ -40,7 +40,7 @@ struct AlterArgs {
     /// KEY=VALUE; may be repeated
     #[arg(long, required_unless_present = "unset")]
     set: Vec<Setting>,
-    /// Takes a key out of the catalog, so that each broker's own value counts; may be repeated
+    /// Removes a setting from the catalog, so that each broker uses its own value; may be repeated
     #[arg(long, value_name = "KEY")]
     unset: Vec<String>,
 }

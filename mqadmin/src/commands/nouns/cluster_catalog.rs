@@ -27,7 +27,7 @@ use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(super) const INIT: CommandSpec = CommandSpec {
     name: "cluster init",
-    about: "Keep the settings of all sets in one catalog, or rebuild a lost one",
+    about: "Merge the settings of all broker sets into a catalog, or rebuild a lost catalog",
     example: "cluster init --prefer broker-a",
     confirmation: Some(
         "moves the settings into a catalog, after which the cluster cannot go back to a release before 0.1.4",
@@ -37,7 +37,7 @@ pub(super) const INIT: CommandSpec = CommandSpec {
 
 pub(super) const JOIN: CommandSpec = CommandSpec {
     name: "cluster join",
-    about: "Add a set with settings of its own to the catalog",
+    about: "Add a broker set to the catalog, and merge its settings",
     example: "cluster join broker-b --prefer catalog",
     confirmation: None,
     run: &Run::of(join),
@@ -62,10 +62,10 @@ struct ClusterArgs {
 struct InitArgs {
     #[command(flatten)]
     scope: ClusterArgs,
-    /// The set whose value wins a conflict; of several, separated by , the first that has one
+    /// The sets whose values win conflicts, in order of priority, separated by ,
     #[arg(long, value_delimiter = ',')]
     prefer: Vec<String>,
-    /// Leaves out these sets, separated by , which must join later
+    /// The sets to leave out and join later, separated by ,
     #[arg(long, value_delimiter = ',')]
     without: Vec<String>,
 }

@@ -18,7 +18,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 pub(super) const FENCE: CommandSpec = CommandSpec {
     name: "cluster fence",
-    about: "Close this site for sends, deliveries and timers, or open it again",
+    about: "Stop sends, deliveries and timers at this site, or allow them again",
     example: "cluster fence --undo",
     confirmation: Some("decides whether this site serves applications. Never let two sites serve"),
     run: &Run::of(fence),
@@ -32,10 +32,10 @@ struct FenceArgs {
     /// Opens the site again
     #[arg(long)]
     undo: bool,
-    /// Only the site whose catalog has this id, as `cluster status` and `standby promote` print it
+    /// Acts only if the site's catalog has this id, which `cluster status` and `standby promote` print
     #[arg(long, value_name = "ID")]
     catalog: Option<String>,
-    /// Tries until the site answers and is closed
+    /// Retries until the site answers and is fenced
     #[arg(long, requires = "catalog", conflicts_with = "undo")]
     wait: bool,
 }

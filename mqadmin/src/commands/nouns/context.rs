@@ -79,9 +79,9 @@ struct DescribeArgs {
 
 #[derive(Args)]
 struct AddArgs {
-    /// A name for what -n and the options for the account and for TLS say
+    /// The name under which to save -n and the account and TLS options
     name: String,
-    /// Replaces a context of this name as a whole
+    /// Overwrites all settings of an existing context of this name
     #[arg(long)]
     replace: bool,
 }

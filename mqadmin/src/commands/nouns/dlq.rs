@@ -38,7 +38,7 @@ pub(super) const NOUN: Noun = Noun {
         }),
         Verb::Command(CommandSpec {
             name: "dlq discard",
-            about: "Give up on dead letters, so that they no longer count",
+            about: "Take dead letters off the list without delivering them",
             example: "dlq discard billing -k order-17",
             confirmation: Some("takes dead letters off the list without delivering them"),
             run: &Run::of(async |cx, args: &WithPositionalGroup<HandleArgs>| {

@@ -57,7 +57,7 @@ pub(super) const NOUN: Noun = Noun {
         Verb::Command(super::group_delete::DELETE),
         Verb::Command(CommandSpec {
             name: "group seek",
-            about: "Move a group to the start, the end or a time",
+            about: "Move a group's offsets to a topic's start, its end or a time",
             example: "group seek billing --to -2h --topic Orders",
             confirmation: Some("moves the group: messages are consumed again or skipped"),
             run: &Run::of(seek),
@@ -96,7 +96,7 @@ struct DescribeArgs {
 struct GroupArgs {
     /// The consumer group
     name: String,
-    /// Retries before a message is a dead letter; a new group has 16
+    /// Retries before a message becomes a dead letter; a new group has 16
     #[arg(long, value_parser = integer::<i32>)]
     retries: Option<i32>,
     /// KEY=VALUE, such as consumeEnable=false, consumeMessageOrderly=true or consume.rate=2000; may be repeated
@@ -119,13 +119,13 @@ struct AlterArgs {
 struct SeekArgs {
     /// The consumer group
     group: String,
-    /// start, end, yesterday, "2026-12-23 13:00", -2h, or milliseconds
+    /// The new position: start, end, or a time such as yesterday, "2026-12-23 13:00", -2h, or milliseconds
     #[arg(long, value_parser = Moment::reset_target)]
     to: Moment,
     /// The topic; needed unless the group reads exactly one
     #[arg(short, long, alias = "topics")]
     topic: Option<String>,
-    /// Only at this broker, name or host:port
+    /// Only at this broker (name or host:port)
     #[arg(short, long = "brokerAddr")]
     broker: Option<String>,
 }

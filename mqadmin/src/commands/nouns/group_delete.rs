@@ -35,7 +35,7 @@ struct DeleteArgs {
     /// The consumer groups
     #[arg(required_unless_present = "idle")]
     group: Vec<String>,
-    /// Deletes the groups that `group list --idle` shows for this time, such as 7d
+    /// Deletes the groups idle for this long, such as 7d, as `group list --idle` shows them
     #[arg(long, conflicts_with = "group", value_parser = times::duration)]
     idle: Option<Duration>,
     /// Deletes the offsets too; otherwise a new group of the same name continues from them

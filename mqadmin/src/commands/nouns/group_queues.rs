@@ -29,7 +29,7 @@ pub(super) const MOVE: CommandSpec = CommandSpec {
 
 pub(super) const MODE: CommandSpec = CommandSpec {
     name: "group mode",
-    about: "Let a group's stock Java consumers pull, or receive single messages",
+    about: "Switch a group's stock Java consumers between pull and receive (POP) mode",
     example: "group mode billing -t Orders --mode pop",
     confirmation: None,
     run: &Run::of(async |cx, args: &WithPositionalGroup<SetConsumeModeArgs>| {

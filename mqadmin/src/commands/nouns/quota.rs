@@ -47,7 +47,7 @@ struct Owner {
     /// topic, group or user
     #[arg(value_parser = variant::<OwnerKind>)]
     kind: OwnerKind,
-    /// Its name; a user may also be an account of plain_acl.yml
+    /// The name of the topic, group, user, or account in plain_acl.yml
     name: String,
     #[command(flatten)]
     target: Target,
@@ -57,8 +57,8 @@ struct Owner {
 struct SetArgs {
     #[command(flatten)]
     owner: Owner,
-    /// QUOTA=N per second: send.rate and send.bytes for topics and users, consume.rate for groups and users.
-    /// log.bytes=N limits the size of a topic
+    /// QUOTA=N. Limits per second are send.rate and send.bytes for topics and users, and consume.rate for groups and
+    /// users. log.bytes limits the size of a topic
     #[arg(required = true)]
     limits: Vec<Setting>,
 }

@@ -48,10 +48,10 @@ struct RightArgs {
     /// Pub, Sub, Create, Update, Delete, Get, List or All, separated by ,
     #[arg(value_parser = parse_actions)]
     actions: ActionNames,
-    /// Such as Topic:Orders, Group:billing-*, Cluster:NAME or *
+    /// The resources, such as Topic:Orders, Group:billing-*, Cluster:NAME or *
     #[arg(required = true)]
     resources: Vec<List>,
-    /// Means an entry that denies the actions
+    /// Adds or removes a Deny entry instead of an Allow entry
     #[arg(long)]
     deny: bool,
     #[command(flatten)]

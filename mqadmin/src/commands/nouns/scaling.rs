@@ -57,7 +57,7 @@ pub(super) const RETIRE: CommandSpec = CommandSpec {
 struct ResizeArgs {
     #[command(flatten)]
     wanted: ResizeRequest,
-    /// Undoes a resize while its topic is paused
+    /// Undoes an unfinished resize whose topic is still paused
     #[arg(long, conflicts_with_all = ["queues", "sets", "ordered", "ignore_group", "ignore_unread", "max_lag"])]
     abort: bool,
     #[command(flatten)]
@@ -68,7 +68,7 @@ struct ResizeArgs {
 struct SetArgs {
     /// The name of a set
     set: String,
-    /// Pauses this topic even if nothing shows that it is ordered; may be repeated
+    /// Treats this topic as ordered, and pauses it to keep its order; may be repeated
     #[arg(long, value_name = "TOPIC")]
     ordered: Vec<String>,
     #[command(flatten)]
@@ -94,7 +94,8 @@ impl SetArgs {
 struct RetireArgs {
     #[command(flatten)]
     target: SetArgs,
-    /// Gives up these messages: all, or some of lag,retries,in-flight,delays,timers,transactions,dead-letters,archived
+    /// The kinds of remaining messages to give up: all, or some of
+    /// lag,retries,in-flight,delays,timers,transactions,dead-letters,archived
     #[arg(long, value_parser = parse_remains_kinds)]
     abandon: Option<BTreeSet<RemainsKind>>,
 }

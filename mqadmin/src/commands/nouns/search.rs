@@ -38,12 +38,12 @@ pub(super) const SEARCH: CommandSpec = CommandSpec {
 #[command(mut_arg("limit", |arg| arg.conflicts_with_all(["key", "id"])))]
 #[command(mut_arg("resume", |arg| arg.conflicts_with_all(["key", "id"])))]
 struct SearchArgs {
-    /// The topic; --key and --id search all topics without it
+    /// The topic; if omitted, --key and --id search all topics
     topic: Option<String>,
     /// Only messages with this key
     #[arg(short, long, conflicts_with = "id")]
     key: Option<String>,
-    /// Only the message with this id, the producer's; with a topic also the broker's
+    /// Only the message with this producer-assigned id; a broker-assigned id works too if you name the topic
     #[arg(short, long)]
     id: Option<String>,
     #[command(flatten)]

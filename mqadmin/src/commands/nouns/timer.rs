@@ -12,7 +12,7 @@ pub(super) const NOUN: Noun = Noun {
     verbs: &[
         Verb::Command(CommandSpec {
             name: "timer list",
-            about: "List the timed messages that wait for a topic, the next one first",
+            about: "List a topic's pending timed messages, the earliest due first",
             example: "timer list Orders --key order-17",
             confirmation: None,
             run: &Run::of(async |cx, args: &WithPositionalTopic<TimerListArgs>| {
@@ -21,7 +21,7 @@ pub(super) const NOUN: Noun = Noun {
         }),
         Verb::Command(CommandSpec {
             name: "timer recall",
-            about: "Take back timed messages, so that they are never delivered",
+            about: "Cancel timed messages, so that they are never delivered",
             example: "timer recall Orders --key order-17",
             confirmation: Some("keeps the messages from ever being delivered"),
             run: &Run::of(async |cx, args: &WithPositionalTopic<TimerRecallArgs>| {

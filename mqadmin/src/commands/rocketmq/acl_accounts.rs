@@ -57,25 +57,25 @@ struct UpdateAclConfigArgs {
     /// The account
     #[arg(short, long = "accessKey")]
     access_key: String,
-    /// Its secret, at least 7 characters; - reads it from standard input
+    /// The account's secret, at least 7 characters; - reads it from standard input
     #[arg(short, long = "secretKey")]
     secret_key: String,
-    /// Addresses from which it needs no signature
+    /// Addresses from which the account needs no signature
     #[arg(short, long = "whiteRemoteAddress")]
     white_remote_address: Option<OrEmpty>,
-    /// DENY, PUB, SUB or PUB|SUB
+    /// The permission for unlisted topics: DENY, PUB, SUB or PUB|SUB
     #[arg(short = 'i', long = "defaultTopicPerm")]
     default_topic_perm: Option<String>,
-    /// DENY, PUB, SUB or PUB|SUB
+    /// The permission for unlisted groups: DENY, PUB, SUB or PUB|SUB
     #[arg(short = 'u', long = "defaultGroupPerm")]
     default_group_perm: Option<String>,
-    /// topicA=DENY,topicB=SUB
+    /// Permissions per topic, such as topicA=DENY,topicB=SUB
     #[arg(short, long = "topicPerms")]
     topic_perms: Option<OrEmpty>,
-    /// groupA=DENY,groupB=SUB
+    /// Permissions per group, such as groupA=DENY,groupB=SUB
     #[arg(short, long = "groupPerms")]
     group_perms: Option<OrEmpty>,
-    /// true or false
+    /// Whether the account is an admin: true or false
     #[arg(short = 'm', long)]
     admin: Option<bool>,
 }
@@ -98,7 +98,7 @@ struct UpdateGlobalWhiteAddrArgs {
     /// Addresses, separated by ,
     #[arg(short = 'g', long = "globalWhiteRemoteAddresses")]
     addresses: String,
-    /// The rules file they are written to
+    /// The rules file to write the addresses to
     #[arg(short = 'p', long = "aclFileFullPath")]
     file: Option<String>,
 }

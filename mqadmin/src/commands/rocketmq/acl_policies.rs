@@ -82,7 +82,7 @@ struct EntryArgs {
     /// The user, as User:NAME
     #[arg(short, long)]
     subject: String,
-    /// Such as Topic:Orders, Group:billing-*, Cluster:NAME or *, separated by ,
+    /// The resources, such as Topic:Orders, Group:billing-*, Cluster:NAME or *, separated by ,
     #[arg(short, long)]
     resources: List,
     /// Pub, Sub, Create, Update, Delete, Get, List or All, separated by ,
@@ -94,7 +94,7 @@ struct EntryArgs {
     /// Only for clients at these addresses or CIDR blocks, separated by ,
     #[arg(short = 'i', long = "sourceIp")]
     source_ip: Option<List>,
-    /// Custom, or Default, whose entries count only if no Custom one fits
+    /// Custom or Default; Default entries apply only if no Custom entry matches
     #[arg(long = "policyType", default_value = "Custom")]
     policy_type: String,
 }
@@ -107,10 +107,10 @@ struct DeleteAclArgs {
     /// The user, as User:NAME
     #[arg(short, long)]
     subject: String,
-    /// The resource of the entry [default: all entries]
+    /// The resource whose entry is removed [default: all entries]
     #[arg(short, long)]
     resources: Option<String>,
-    /// Custom, or Default, whose entries count only if no Custom one fits [default: Custom]
+    /// Custom or Default; Default entries apply only if no Custom entry matches [default: Custom]
     #[arg(long = "policyType")]
     policy_type: Option<String>,
 }
@@ -130,10 +130,10 @@ pub(crate) struct GetAclArgs {
 struct ListAclArgs {
     #[command(flatten)]
     target: Target,
-    /// Only subjects that contain this
+    /// Only subjects that contain this text
     #[arg(short, long)]
     subject: Option<String>,
-    /// Only resources that contain this
+    /// Only resources that contain this text
     #[arg(short, long)]
     resource: Option<String>,
 }
@@ -158,7 +158,7 @@ struct AclCheckArgs {
     resource: String,
     #[command(flatten)]
     target: Target,
-    /// The client's address; without it, rules with addresses do not count
+    /// The client's address; without it, rules limited to addresses are ignored
     #[arg(short = 'i', long = "sourceIp")]
     source_ip: Option<String>,
 }

@@ -84,7 +84,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 
 #[derive(Args)]
 struct ClusterListArgs {
-    /// Totals of yesterday and today instead of rates
+    /// Shows yesterday's and today's message totals instead of rates
     #[arg(short, long = "moreStats")]
     more_stats: bool,
     /// Repeats at this interval, such as 2s
@@ -109,13 +109,13 @@ pub(crate) struct MembersArgs {
 pub(crate) struct UpdateBrokerConfigArgs {
     #[command(flatten)]
     pub(crate) target: Target,
-    /// The key
+    /// The setting's name
     #[arg(short, long)]
     pub(crate) key: String,
     /// Its new value
     #[arg(short, long)]
     pub(crate) value: String,
-    /// With -c: the slaves too
+    /// With -c: changes the slaves too
     #[arg(short = 'a', long = "updateAllBroker", default_value = "false", action = Set)]
     pub(crate) update_all_broker: bool,
 }

@@ -13,7 +13,7 @@ use crate::syntax::command::{CommandSpec, Outcome, Run};
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cleanExpiredCQ",
-        about: "Delete the files of queues whose messages have all expired; their offsets go on",
+        about: "Delete the files of queues whose messages have all expired, and keep their offsets",
         example: "cleanExpiredCQ -b 127.0.0.1:10911",
         confirmation: None,
         run: &Run::of(async |cx, args: &CleanArgs| clean(cx, args, Cleanup::ExpiredQueues).await),

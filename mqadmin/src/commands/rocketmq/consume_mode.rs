@@ -22,7 +22,7 @@ use crate::output::text;
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "setConsumeMode",
-    about: "Let the stock Java consumers of a group pull, or receive single messages (POP)",
+    about: "Switch a group's stock Java consumers between pull and receive (POP) mode",
     example: "setConsumeMode -c DefaultCluster -t Orders -g billing -m POP",
     confirmation: None,
     run: &Run::of(async |cx, args: &SetConsumeModeArgs| set_mode_at(cx, args, &args.target).await),
@@ -41,7 +41,7 @@ pub(crate) struct SetConsumeModeArgs {
     /// pull, or pop to receive single messages
     #[arg(short, long)]
     mode: Mode,
-    /// A member also receives from the queues of so many others; 0: of all
+    /// In pop mode, each member also reads the queues of this many other members; 0 means all
     #[arg(short = 'q', long = "popShareQueueNum", default_value = "0", value_parser = within(-1..=i32::MAX))]
     pop_share_queue_num: i32,
 }

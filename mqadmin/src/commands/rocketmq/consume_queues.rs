@@ -23,19 +23,19 @@ struct QueryCqArgs {
     /// The topic
     #[arg(short, long)]
     topic: String,
-    /// The queue
+    /// The queue id
     #[arg(short, long, value_parser = integer::<i32>)]
     queue: i32,
-    /// The first entry
+    /// The offset of the first entry
     #[arg(short, long, value_parser = integer::<i64>)]
     index: i64,
-    /// Entries
+    /// The number of entries
     #[arg(short, long, default_value = "10", value_parser = within::<i32>(1..=i32::MAX))]
     count: i32,
-    /// The broker, name or host:port
+    /// The broker's name or host:port
     #[arg(short, long)]
     broker: Option<String>,
-    /// A group whose filter is tried
+    /// Shows whether each entry matches this group's filter
     #[arg(short = 'g', long)]
     consumer: Option<String>,
 }

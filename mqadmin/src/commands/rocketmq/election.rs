@@ -31,7 +31,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "cleanBrokerMetadata",
-        about: "Remove a broker that is gone from a set whose master is elected",
+        about: "Remove a stopped broker from a set whose master is elected",
         example: "cleanBrokerMetadata --brokerName broker-a -b 2",
         confirmation: Some("removes a broker from its set"),
         run: &Run::of(remove_member),
@@ -40,10 +40,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 
 #[derive(Args)]
 pub(crate) struct ElectMasterArgs {
-    /// The slave's host:port, or a broker's name to choose its most up-to-date slave
+    /// The slave's host:port, or a set's name to choose its most up-to-date slave
     #[arg(short, long = "brokerAddr", alias = "brokerId")]
     broker: String,
-    /// Promotes the slave even if it lacks messages, or its master runs and does not hand over
+    /// Promotes the slave even if it lacks messages, or its running master does not hand over
     #[arg(long)]
     force: bool,
     /// A set whose master is elected; -b is then a brokerId, as in RocketMQ 5
@@ -71,7 +71,7 @@ struct CleanBrokerMetadataArgs {
     /// Checks that the set is in this cluster
     #[arg(short, long = "clusterName")]
     cluster: Option<String>,
-    /// Refused: stop the broker first
+    /// Always refused, because the broker must be stopped first
     #[arg(short = 'l', long = "cleanLivingBroker")]
     clean_living_broker: bool,
 }

@@ -69,7 +69,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 ];
 
 #[derive(Args)]
-#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster; queue numbers are added up")))]
+#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster; their queue counts are added up")))]
 struct ExportMetadataArgs {
     #[command(flatten)]
     target: Target,
@@ -82,7 +82,7 @@ struct ExportMetadataArgs {
     /// Groups only
     #[arg(short = 'g', long = "subscriptionGroup", conflicts_with = "topic")]
     subscription_group: bool,
-    /// With retry and dead-letter topics
+    /// Includes retry and dead-letter topics
     #[arg(short, long = "specialTopic", conflicts_with = "subscription_group")]
     special_topic: bool,
 }
