@@ -135,7 +135,8 @@ impl Gate {
         }
     }
 
-    /// Whether `refusal` came from the fence, which may have been lifted since.
+    /// Whether `refusal` came from the fence, which keeps messages out of the log while a second site takes over. The
+    /// fence may have been lifted since.
     pub(crate) fn is_from_fence(&self, refusal: &Arc<Refusal>) -> bool {
         let fence = self.fence.get();
         fence.is_some_and(|fence| Arc::ptr_eq(&fence.refusal, refusal))

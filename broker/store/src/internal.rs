@@ -260,7 +260,7 @@ impl<'a> TieredQueue<'a> {
     }
 }
 
-/// Installs the *fence*, which keeps messages out of the log while a cluster at a second site takes over. While the
+/// Installs the fence, which keeps messages out of the log while a cluster at a second site takes over. While the
 /// flag `is_up` is set, the store appends only journal records.
 pub fn install_fence(store: &Store, is_up: Arc<std::sync::atomic::AtomicBool>, refusal: Refusal) {
     store.log_store().gate().install_fence(is_up, refusal);

@@ -72,6 +72,11 @@
 //! - A queue entry's *tags code* is the hash of the message's tag, the due time of a delayed message, or the address of
 //!   an *extension unit*. Such a unit lies in optional files beside the queue, and holds filter data and the real tags
 //!   code.
+//! - A *timed* message has an exact delivery time, whereas a delayed message has a delay level.
+//! - A queue's *generation* is a counter that changes when the queue is truncated or reset, since its offsets may then
+//!   be given to other messages.
+//! - A topic is *deleted below* a log offset: earlier records belong to the deleted topic, and later ones to a
+//!   *recreated* topic of the same name.
 //! - A topic's *low watermark* is the log offset below which its messages are hidden, because they have expired or were
 //!   purged.
 //! - The *archive* is the object storage or folder that keeps messages after retention has deleted them from the log.
@@ -79,12 +84,14 @@
 //! Recovery:
 //! - The *checkpoint* is the file that tells recovery how far log, queues and index are on disk. The *queue list*
 //!   (`catalogue` in some names) is the file `queues`, which records the existing queues and the deleted topics.
+//! - A listed queue is *lost* if its files are missing or unusable. It is then rebuilt from the log.
 //! - Below the checkpoint's *entered offset*, every record has had an entry in a listed queue, so a queue that is no
 //!   longer listed must have been deleted.
 //! - A *torn tail* is an end of the log that had only partly reached the disk at a crash, and that recovery truncates.
 //! - A *hole* in the log is a damaged range that intact records follow; a hole in a sparse file is an unwritten range.
 //! - A *lost end* is the range that is missing after the recovered end of a log that is known to have been longer.
 //! - The *quarantine* is the folder `cut/`, whose files hold the records that a truncation removed, or mark a loss.
+//! - An *alarm* is a quarantine file that the broker's health check reports.
 //!
 //! Damage and replication:
 //! - A *part* is a damaged range of the log in the `DamageList`, with the state of its repair.

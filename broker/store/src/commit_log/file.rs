@@ -1,6 +1,6 @@
 //! One file of the commit log. Offsets are those of the whole log unless stated otherwise.
 //!
-//! A file that is appended to stays *pinned* (held open) until all of it is synced, because the kernel may forget a
+//! A file that is appended to stays pinned (held open) until all of it is synced, because the kernel may forget a
 //! failed write to a closed file.
 
 use std::fmt;

@@ -1,13 +1,6 @@
 //! Consume queues, with entries of 20 bytes (`ConsumeQueue` of RocketMQ 4.9.8), and their extensions.
 //!
-//! # Terms
-//!
-//! - An *entry* maps a queue offset to a record in the log.
-//! - A queue in the queue list is *lost* if its files are missing or unusable. It is then rebuilt from the log.
-//! - A topic is deleted *below* a log offset. Earlier records belong to the deleted topic, and later ones to a
-//!   *recreated* topic of the same name.
-//! - A queue's *generation* changes when it is truncated or reset, since its offsets may then be given to other
-//!   messages.
+//! An entry maps a queue offset to a record in the log.
 
 use std::path::PathBuf;
 

@@ -60,8 +60,7 @@ pub trait DispatchListener: Send + Sync {
     /// then readable in their internal queue.
     fn delayed_messages(&self) {}
 
-    /// As `delayed_messages`, for *timed* messages, which have an exact delivery time. The argument is the earliest of
-    /// their due times.
+    /// As `delayed_messages`, for timed messages. The argument is the earliest of their due times.
     fn timed_messages(&self, _due_ms: i64) {}
 
     /// Called for each message that became readable. Runs on the dispatch thread or on a sender's thread, so it must be

@@ -114,9 +114,9 @@ impl IndexFile {
         self.state.lock().header
     }
 
-    /// Whether the file was written with the configured geometry. The file does not store its geometry, and different
-    /// ones can give the same file length. So this checks that the last entry is at the expected position and, with
-    /// `with_slots`, that its slot leads to it.
+    /// Whether the file was written with the configured numbers of slots and entries. The file does not store these
+    /// numbers, and different pairs can give the same file length. So this checks that the last entry is at the
+    /// expected position and, with `with_slots`, that its slot leads to it.
     pub(super) fn fits_geometry(&self, with_slots: bool) -> Result<bool, StoreError> {
         let header = self.header();
         let Some(last) = header.next_entry.checked_sub(1).filter(|last| *last > 0) else {

@@ -1,10 +1,10 @@
 //! The key index: on-disk hash tables that find messages in the commit log by key and time, in the format of RocketMQ
 //! 4.9.8 (`IndexFile`).
 //!
-//! A file has a header, an array of *slots* and an array of *entries*; the lengths of the two arrays are its
-//! *geometry*. There is one entry for each key of a record, in log order. A key's hash selects its slot. The slot holds
-//! the number of its newest entry, and each entry holds the number of the slot's previous entry, so a slot's entries
-//! form a *chain*. Entries are numbered from 1, and 0 means "none". A file has the entries `1..header.next_entry`.
+//! A file has a header, an array of hash slots and an array of entries. There is one entry for each key of a record, in
+//! log order. A key's hash selects its slot. The slot holds the number of its newest entry, and each entry holds the
+//! number of the slot's previous entry, so a slot's entries form a chain. Entries are numbered from 1, and 0 means
+//! "none". A file has the entries `1..header.next_entry`.
 
 mod check;
 mod file;

@@ -299,8 +299,9 @@ impl DiskFile for RealFile {
                  calls, which is a little slower than on ext4 or XFS"
             );
         });
-        // Fail if shared mappings are not supported at all, because the private mapping would then not show what `save`
-        // writes to the file.
+        // Where a private mapping has no copy of a page, as after eviction, it reads the page cache, which must then
+        // hold what `save` has written. A file system whose writes bypass that cache (FUSE with `direct_io`) allows
+        // private mappings, but refuses shared ones. So try a shared mapping, only to fail on such a file system.
         drop(map_file(&self.0, len)?);
         let file = self.0.try_clone()?;
         let save = move |bytes: &[u8], at: usize| file.write_all_at(bytes, at as u64);

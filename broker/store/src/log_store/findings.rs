@@ -2,8 +2,7 @@
 //! evidence.
 //!
 //! A replicated store adds lost ranges to its `DamageList`, for repair from another broker. A standalone store accepts
-//! them as lost. If it has lost the start or the end of its log, it raises an *alarm*: a quarantine file that the
-//! health check reports.
+//! them as lost. If it has lost the start or the end of its log, it raises an alarm.
 //!
 //! Intact records that recovery finds after the new end of the log are called *trailing*. `trailing.records_end` is
 //! where they end, or `None` if there are none.

@@ -22,11 +22,11 @@
 //! # What the scan finds
 //!
 //! * An intact record whose header states its actual offset: it is kept.
-//! * A *torn tail* (see `tail`): the log ends here, and later records are moved to the folder `cut/`.
-//! * Other damage, followed by an intact record: a *hole*. It is reported and never served. The scan continues at the
+//! * A torn tail (see `tail`): the log ends here, and later records are moved to the folder `cut/`.
+//! * Other damage, followed by an intact record: a hole. It is reported and never served. The scan continues at the
 //!   end that the damaged record's header states. If that end is doubtful, it searches for the next intact record.
 //! * Other damage with nothing after it: the log ends here. If the log is known to have been longer, the missing part
-//!   is a *lost end*.
+//!   is a lost end.
 //! * A *stale* record, left behind when a RocketMQ broker truncated the log without erasing it. It looks intact, but it
 //!   is older than the preceding record *and* its queue offset is already used.
 //!

@@ -118,7 +118,8 @@ impl Scan<'_> {
     }
 
     /// Scans the whole log and passes all records to `derived`. This is needed after `run` if a topic's deletion was
-    /// undone, or if `lacks_records` is true. `durable` is the durable offset that `run` has reported.
+    /// undone, or if `lacks_records` is true. `durable` is the offset up to which `run` has reported the log to be
+    /// on disk.
     pub(crate) fn run_all(
         &self,
         durable: i64,
@@ -195,7 +196,7 @@ impl Scan<'_> {
         let Some(reason) = pass.walk(start, progress, started)? else {
             return Ok(None);
         };
-        // No intact record follows the remaining suspects, so the log ends at the first of them.
+        // No intact record follows the remaining damaged ranges, so the log ends at the first of them.
         let end = pass
             .suspects
             .first()

@@ -187,7 +187,7 @@ impl Pass<'_, '_> {
         }
         let (queues, last_stored) = (&self.queues, self.last_store_timestamp);
         let is_current = |record: &RecordRef<'_>| !is_stale(record, queues, last_stored);
-        // The search finds *chains* of adjacent records, but a message body can imitate one. A chain is real if a queue
+        // The search finds chains of adjacent records, but a message body can imitate one. A chain is real if a queue
         // entry points into it, or if it ends exactly where known damage begins, which is a record boundary. The second
         // test works even if the consume queues are lost.
         let is_real = |chain: Range<PhysicalOffset>| {
