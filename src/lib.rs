@@ -13,6 +13,16 @@
 //! # Ok(())
 //! # }
 //! ```
+
+// Terms of `node/`, which is the program `minimq node`:
+// - The *peers* are the machines of `--peers`, whose brokers form one set. A node's *slot* is its index among them.
+// - The nodes of a cluster's *first set* also run the name servers. The nodes of further sets list the first set's
+//   nodes in `--join`.
+// - The *cluster key* is the shared file of `--key`, from which certificates and credentials are derived. Elsewhere,
+//   "key" means a configuration setting.
+// - The number of *copies* is `minInSyncReplicas`: on how many disks a message must be before it is acknowledged.
+// - The *setup* creates the catalog and the first user, and applies the file of `--apply`.
+
 #![forbid(unsafe_code)]
 
 mod cluster;

@@ -36,8 +36,10 @@
 //! - A catalog's *revision* counts its changes.
 //! - A catalog's *version* is its id and its revision, whereas the version of an elected set (`consensus`) or of a
 //!   broker's topic table (`registry`) just tells whether that has changed.
-//! - A *draft* is a new catalog that is being uploaded in steps, and replaces the cluster's catalog when it is
-//!   published.
+//! - A *proposal* is a request to edit an existing catalog.
+//! - A *draft* is a new catalog that is being *staged* (uploaded in steps), and replaces the cluster's catalog when it
+//!   is published.
+//! - The *followers* of a catalog are the broker sets that poll and apply it. They are not Raft followers.
 //! - An *inactive* set is one that the catalog marks as draining or retired.
 #![forbid(unsafe_code)]
 #![recursion_limit = "256"]

@@ -4,9 +4,8 @@
 //! default. A field gets its default if its JSON member is missing or null. An `Option` field is the exception: there,
 //! null is read as `None`, whatever the default.
 //!
-//! A *flavour* is either standard JSON or the dialect of Java's fastjson, in which numbers and objects can be keys. The
-//! flavour in a body's declaration is the one that `to_wire` writes, and is chosen so that all of RocketMQ's clients
-//! can read the body.
+//! The flavour in a body's declaration is the one that `to_wire` writes, and is chosen so that all of RocketMQ's
+//! clients can read the body. In the flavour `Fastjson`, numbers and objects can be keys.
 
 mod acl;
 mod archive;

@@ -36,8 +36,8 @@ codes! {
     /// Request codes. Each description starts with the receiver: B (broker), N (name server), F (filter server) or C
     /// (client). The rest says what the receiver does or returns. A bare number is another request's code.
     ///
-    /// "Our own" marks a request that only mini-MQ has. "5.x" marks one that RocketMQ 5.x has added. An *inner address*
-    /// is the address of a server behind a gateway. The name servers keep one catalog for each cluster.
+    /// "Our own" marks a request that only mini-MQ has. "5.x" marks one that RocketMQ 5.x has added. The name servers
+    /// keep one catalog for each cluster.
     request {
         SEND_MESSAGE = 10, [Traffic], "B: stores a message or a batch. The header has long field names.";
         PULL_MESSAGE = 11, [Traffic, LongPoll], "B, F: returns messages of a queue.";

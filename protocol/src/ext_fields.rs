@@ -1,7 +1,7 @@
 //! [`ExtFields`]: how the ext fields of a command are stored.
 //!
 //! Reading a frame copies nothing: a field consists of two ranges of the header bytes. Only text that is not in the
-//! frame literally (JSON escapes, invalid UTF-8, fields that the program adds) is stored in a side buffer, the *arena*.
+//! frame literally (JSON escapes, invalid UTF-8, fields that the program adds) is stored in the arena.
 //! Each thread reuses the memory of its arenas. [`crate::header`] has typed access.
 
 use std::cell::RefCell;

@@ -3,8 +3,8 @@
 //! input.
 //!
 //! A frame consists of:
-//! - the *length field* ("length word" in error texts): 4 bytes that count the rest of the frame;
-//! - the *header word*: one byte for the header's encoding, and three for its length;
+//! - the length field ("length word" in error texts): 4 bytes that count the rest of the frame;
+//! - the header word: one byte for the header's encoding, and three for its length;
 //! - the header, which [`crate::command`] reads and writes;
 //! - the body.
 

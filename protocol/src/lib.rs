@@ -5,14 +5,16 @@
 //! headers), `ext_fields` (how header fields are stored) and `header` (typed headers).
 //!
 //! JSON bodies are declared with the macro `body!`, as in `pub struct TopicList: Fastjson, large { .. }`. The word
-//! after the colon says how the body is sent: as `Standard` JSON, or in the dialect of `Fastjson`, RocketMQ's JSON
-//! library. `large` raises the size limit for reading the body.
+//! after the colon is the *flavour* in which the body is sent: `Standard` JSON, or the dialect of `Fastjson`,
+//! RocketMQ's JSON library. `large` raises the size limit for reading the body.
 //!
 //! A number in parentheses after a request's name is its code. "4.x" and "5.x" are releases of Apache RocketMQ. Several
 //! modules use these terms:
-//! - A *command* is a request or an answer. A *frame* is one command on the wire: its length, header and body.
+//! - A *command* is a request or an answer. A *frame* is one command on the wire: a *length field*, a *header word*
+//!   (the header's encoding and length), the header and the body.
 //! - The *ext fields*, often just called header fields, are the key-value pairs in a command's header. The *remark* is
 //!   the header's free text, usually an error message.
+//! - A command's *arena* is a side buffer for header text that is not literally in the frame.
 //! - A *record* is a message as it is stored in the commit log. Its *flag word* is RocketMQ's `sysFlag`, its *store
 //!   time* is when the broker stored it, and its *seal* is a checksum of the whole record at the end of its properties.
 //! - A message has two ids. Its producer assigns the *unique key*. Its broker assigns the *offset id*, which encodes
@@ -31,16 +33,22 @@
 //!   standby takes over, the original site is *fenced*: it serves only administrators.
 //! - A broker's *runtime table* is its key-value answer to `GET_BROKER_RUNTIME_INFO`. The header field `bname` is the
 //!   name of the broker set for which a request is meant.
+//! - An *inner address* is the real address of a server behind a gateway.
 //! - In RocketMQ's *unit mode*, a deployment is partitioned into named *units*.
 //!
 //! In `internal/catalog/`:
 //! - An *entry* is one key of the catalog with its value, such as the settings of a topic.
 //! - The catalog's *revision* is a number that rises with each change.
 //! - A *tombstone* is an entry that tells all broker sets to delete a topic.
+//! - The *leader* is the name server that leads the Raft group.
+//! - A broker *follows* the catalog when it keeps a local copy and applies the entries.
 //!
 //! In `internal/sql/`:
 //! - A *selector* is the SQL expression of a consumer's subscription, which tests a message's properties.
 //! - A *where expression* is the SQL expression of an attachment or of `--where`, which can also test a JSON body.
+//! - A *path* names a value in the JSON body, as `$.items[0].price` does. The wildcard `[*]` stands for every element
+//!   of an array.
+//! - A *reference* is a path or a property's name.
 //! - A *mismatch* is a value whose type does not fit a where expression, such as a text compared with a number.
 #![forbid(unsafe_code)]
 

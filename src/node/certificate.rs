@@ -36,7 +36,7 @@ impl<'s> Certificate<'s> {
         let Some(key) = &settings.key else {
             return Ok(certificate);
         };
-        // While the cluster key is being rotated, two generations of it are accepted.
+        // While the cluster key is being rotated, both its old and its new secret are accepted.
         let mut accounts = String::new();
         for generation in key.accepted() {
             append_pair(&mut accounts, &generation.account(), &generation.secret);

@@ -1,13 +1,5 @@
 //! `minimq node`: runs one machine's roles of a production cluster in one process. All settings are derived from the
 //! list of machines and one shared key file.
-//!
-//! - The *peers* are the machines of `--peers`, whose brokers form one set. A node's *slot* is its index among them.
-//! - The nodes of a cluster's *first set* also run the name servers. The nodes of further sets list the first set's
-//!   nodes in `--join`.
-//! - The *cluster key* is the shared file of `--key`, from which certificates and credentials are derived. Elsewhere,
-//!   "key" means a configuration setting.
-//! - The number of *copies* is `minInSyncReplicas`: on how many disks a message must be before it is acknowledged.
-//! - The *setup* creates the catalog and the first user, and applies the file of `--apply`.
 
 mod certificate;
 mod copies;

@@ -1,4 +1,4 @@
-//! Parses `--peers` and `--join`, and finds this machine's *slot*: its index in `--peers`.
+//! Parses `--peers` and `--join`, and finds this machine's slot.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;

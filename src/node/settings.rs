@@ -1,5 +1,4 @@
-//! Derives the configuration of the roles from the options, the node's slot (its index among its peers), its data
-//! folder and the cluster key.
+//! Derives the configuration of the roles from the options, the node's slot, its data folder and the cluster key.
 //!
 //! A node has one broker, so `ports().broker(0)` and `metrics(Some(0))` are that broker's ports; `metrics(None)` is the
 //! name server's.

@@ -155,7 +155,7 @@ pub struct AccessControl {
     changes: watch::Sender<()>,
     refusals: RefusalLog,
     user_file_error: Mutex<Option<String>>,
-    /// Set while a revocation of rights is active but could not be written to the users file.
+    /// Set while a revocation of rights is in effect but could not be written to the users file.
     unsaved_warning: Mutex<Option<String>>,
     admin_codes: Vec<i32>,
     grants: Vec<(i32, String)>,

@@ -240,7 +240,7 @@ impl Users {
         Ok(user.acl(name, any_resource))
     }
 
-    /// Lists the entries whose subject and resource contain the given filters (request 3010).
+    /// Lists the entries whose subject (`User:NAME`) and resource contain the given filters (request 3010).
     pub fn acls(&self, subject_filter: &str, resource_filter: &str) -> Vec<AclInfo> {
         self.by_name
             .iter()

@@ -3,11 +3,8 @@
 //! To a name server a catalog is a versioned map of opaque values. It decodes only the states of sets
 //! (`inactive_sets`), order configurations (`order`) and accounts (`users`).
 //!
-//! - Revisions are comparable only under the same catalog id.
-//! - A *proposal* edits an existing catalog. It names the revision at which each of its keys last changed, so that the
-//!   leader can detect conflicts.
-//! - *Staging* uploads a draft, in the steps `begin`, `add` and `publish`.
-//! - The *followers* of a catalog are the broker sets that poll and apply it. They are not Raft followers.
+//! Revisions are comparable only under the same catalog id. A proposal names the revision at which each of its keys
+//! last changed, so that the leader can detect conflicts. A draft is staged in the steps `begin`, `add` and `publish`.
 
 mod followers;
 mod inactive_sets;

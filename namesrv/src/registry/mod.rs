@@ -3,7 +3,7 @@
 //!
 //! [`Registry`] applies one event at a time, and [`View`] is the current state, readable without the registry's lock.
 //!
-//! Each *member* of a [`Broker`] has an address and a broker id.
+//! Each member of a [`Broker`] has an address and a broker id.
 //!
 //! Invariants: every address of a broker is *alive*, that is, currently registered. Every broker has an address, every
 //! cluster has a broker, and every topic has a queue. Topics refer only to registered brokers, and only masters add

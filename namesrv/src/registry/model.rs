@@ -210,7 +210,7 @@ impl Model {
                     Some(list) if list.is_empty() => _ = self.filter_servers.remove(*addr),
                     Some(list) => _ = self.filter_servers.insert((*addr).into(), list.clone()),
                 }
-                // A slave is told its master's address, if that master is alive.
+                // A slave is told its master's address, if that master is registered.
                 let (_, addrs) = &self.brokers[*broker];
                 let master = addrs.get(&0).cloned();
                 let master = master.filter(|address| *id != 0 && self.live.contains_key(address));

@@ -321,7 +321,7 @@ impl Registry {
         });
     }
 
-    /// For a slave, the replication address and the client address of its master, if the master is alive.
+    /// For a slave, the replication address and the client address of its master, if the master is registered.
     fn master_of(&self, id: i64, members: &Members) -> Option<(Arc<str>, Arc<str>)> {
         if id == MASTER_ID {
             return None;

@@ -6,7 +6,7 @@
 //! which is replaced.
 //!
 //! Text is returned as a `Span`, a byte range. It points into the header or, if the text had to be unescaped or
-//! repaired, into a side buffer of the command, the *arena*.
+//! repaired, into the command's arena.
 
 use std::ops::Range;
 

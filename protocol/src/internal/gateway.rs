@@ -1,5 +1,4 @@
-//! Header fields and bodies that clients and servers exchange with a gateway. An *inner address* is the real address of
-//! a server behind the gateway.
+//! Header fields and bodies that clients and servers exchange with a gateway.
 //!
 //! With `SELECT_SERVER`, a client chooses the server to which the gateway relays its connection. With
 //! `INTRODUCE_CLIENT`, the gateway tells a server which client is behind a connection.

@@ -188,7 +188,7 @@ impl Relay {
         let _ = timeout(timings.failover_wait, self.flush()).await;
     }
 
-    /// Retires each upstream whose server has been replaced, as after a failover.
+    /// Drains and closes each upstream whose server has been replaced, as after a failover.
     fn follow_topology(&mut self) {
         let gateway = &self.dialer.gateway;
         if let Ok(topology) = gateway.topology.cached() {

@@ -1,7 +1,6 @@
 //! Requests and entry types of the catalog.
 //!
-//! An entry's key is `KIND/NAME`, and its revision is the one at which it last changed. The *leader* is the name server
-//! that leads the Raft group. A broker *follows* the catalog when it keeps a local copy and applies the entries.
+//! An entry's key is `KIND/NAME`, and its revision is the one at which it last changed.
 //!
 //! In a declaration with `setting!`, the word after the colon is the entry's `Kind`.
 

@@ -2,10 +2,7 @@
 //! broker (`SelectorParser` of RocketMQ 4.9.8). A [`WhereExpression`] can also test a JSON body, and compares numbers
 //! without rounding.
 //!
-//! Terms of these modules:
-//! - A *path* names a value in the JSON body, as `$.items[0].price` does. The wildcard `[*]` stands for every element
-//!   of an array. A *reference* is a path or a property's name.
-//! - The logic is three-valued, and `None` is SQL's unknown.
+//! The logic is three-valued, and `None` is SQL's unknown.
 
 use crate::properties::Properties;
 
