@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "clusterWait",
-    about: "Wait until brokers have started and can do their jobs",
+    about: "Wait until the brokers have started and are ready",
     example: "clusterWait --brokers 2 --timeout 120",
     confirmation: None,
     run: &Run::of(wait),
@@ -29,7 +29,7 @@ struct ClusterWaitArgs {
     /// Only this cluster's brokers
     #[arg(short, long = "clusterName")]
     cluster: Option<String>,
-    /// How many there must be, masters and slaves together
+    /// Minimum number of brokers, counting masters and slaves
     #[arg(long, default_value = "1", value_parser = within::<usize>(0..=10_000))]
     brokers: usize,
     /// Gives up after this time [default: that of --timeout, else 60s]

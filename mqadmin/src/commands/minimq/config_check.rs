@@ -28,9 +28,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 
 #[derive(Args)]
 struct ConfigCheckArgs {
-    /// A properties file; without one the running cluster's settings are compared
+    /// The properties file to check; without it, compares the running cluster's settings
     file: Option<String>,
-    /// broker, namesrv, filtersrv or proxy; without it told from the file's keys
+    /// The file's role: broker, namesrv, filtersrv or proxy; by default inferred from its keys
     #[arg(long, value_parser = variant::<Role>)]
     role: Option<Role>,
     /// Without a file: only this cluster

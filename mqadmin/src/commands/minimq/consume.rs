@@ -40,17 +40,17 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 struct ConsumeArgs {
     /// The topic
     topic: String,
-    /// Consumes as this group and stores its offsets; without it nothing is stored
+    /// Consumes as this group and commits its offsets; without it, commits nothing
     #[arg(short, long)]
     group: Option<String>,
     #[command(flatten)]
     period: Period,
     #[command(flatten)]
     content: Content,
-    /// To this file instead of standard output
+    /// Writes to this file instead of standard output
     #[arg(short, long)]
     file: Option<String>,
-    /// How a message is written: text, body (and a line end), or json [default: text]
+    /// Format of each message: text, body (only the body and a newline), or json [default: text]
     #[arg(long, value_parser = variant::<MessageFormat>)]
     each: Option<MessageFormat>,
     /// Maximum number of messages; 0: no limit

@@ -29,7 +29,7 @@ const DEFAULT_MAX: usize = 100;
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "deadLetterList",
-        about: "List the dead letters that are not handled, with error and attempts",
+        about: "List unhandled dead letters, with their errors and delivery attempts",
         example: "deadLetterList -g billing --begin -2h",
         confirmation: None,
         run: &Run::of(list),
@@ -45,7 +45,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "deadLetterDiscard",
-        about: "Give up on dead letters, so that they no longer count",
+        about: "Mark dead letters as handled without delivering them again",
         example: "deadLetterDiscard -g billing -k order-17",
         confirmation: Some("takes dead letters off the list without delivering them"),
         run: &Run::of(async |cx, args: &HandleArgs| {
@@ -56,12 +56,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 
 #[derive(Args)]
 pub(crate) struct DeadLetterListArgs {
-    /// The consumer group; without it, how many each group has
+    /// The consumer group; without it, counts each group's dead letters
     #[arg(short, long)]
     group: Option<String>,
     #[command(flatten)]
     selection: Selection,
-    /// Most dead letters [default: 100]
+    /// Maximum number of dead letters [default: 100]
     #[arg(long, value_parser = within(1..=MAX_LISTED_LETTERS))]
     max: Option<usize>,
 }
@@ -73,7 +73,7 @@ pub(crate) struct HandleArgs {
     group: String,
     #[command(flatten)]
     selection: Selection,
-    /// All of them, instead of a selection
+    /// Selects all the group's unhandled dead letters
     #[arg(long)]
     all: bool,
 }
@@ -84,7 +84,7 @@ pub(crate) struct ShowArgs {
     group: String,
     #[command(flatten)]
     selection: Selection,
-    /// Most dead letters, the oldest first
+    /// Maximum number of dead letters, oldest first
     #[arg(long, default_value = "10", value_parser = within::<usize>(1..=1000))]
     max: usize,
 }

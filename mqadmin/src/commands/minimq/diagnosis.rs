@@ -31,7 +31,7 @@ struct ClusterDiagnoseArgs {
     cluster: Option<String>,
     #[command(flatten)]
     limits: Thresholds,
-    /// Ends with status 4 if there is an error
+    /// Exits with status 4 if any finding is an error
     #[arg(long)]
     check: bool,
     /// Prints all findings of a kind, instead of the first ten

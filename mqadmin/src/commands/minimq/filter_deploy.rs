@@ -37,7 +37,7 @@ use crate::syntax::command::{CommandSpec, Outcome, Run};
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "filterDeploy",
-        about: "Check a filter module, and store it as the next version of a name",
+        about: "Check a filter module, and store it as the named filter's next version",
         example: "filterDeploy affordable affordable.wasm",
         confirmation: None,
         run: &Run::of(deploy),
@@ -72,7 +72,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "filterAttachments",
-        about: "List the groups that have a deployed filter, with its figures",
+        about: "List the groups that have a deployed filter, with its statistics",
         example: "filterAttachments -g bargain-hunters",
         confirmation: None,
         run: &Run::of(list_attachments),
@@ -83,15 +83,15 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 struct FilterDeployArgs {
     /// The filter's name
     name: String,
-    /// The module: binary, text or base64
+    /// The WebAssembly module's file: binary, text or base64
     module: String,
 }
 
 #[derive(Args)]
 struct FilterAttachArgs {
-    /// NAME for the newest version, or NAME@VERSION
+    /// The deployed filter: NAME@VERSION, or NAME for the newest version
     filter: Option<String>,
-    /// In place of a filter: an expression over the JSON body and the properties, as "$.total > 100"
+    /// An expression over the JSON body and properties, such as "$.total > 100", instead of a filter
     #[arg(long = "where", conflicts_with = "filter")]
     condition: Option<WhereFilter>,
     /// The consumer group
@@ -103,10 +103,10 @@ struct FilterAttachArgs {
     /// A parameter of the filter, as NAME=VALUE; may be repeated
     #[arg(long = "param", conflicts_with = "condition")]
     parameters: Vec<Parameter>,
-    /// No parameters. Without this or --param, another version of the same name keeps them
+    /// Clears the parameters. Without this or --param, attaching another version of the filter keeps them
     #[arg(long, conflicts_with = "condition")]
     no_params: bool,
-    /// If the filter fails on a message: fail, pass, drop or dead-letter [default: as before, else fail]
+    /// What to do when the filter fails on a message: fail, pass, drop or dead-letter [default: as before, else fail]
     #[arg(long, value_parser = parse_error_policy)]
     on_error: Option<&'static str>,
 }
@@ -123,7 +123,7 @@ struct FilterDetachArgs {
 
 #[derive(Args)]
 struct FilterDeleteArgs {
-    /// NAME@VERSION, or NAME for all versions
+    /// The filter: NAME@VERSION, or NAME for all versions
     filter: String,
 }
 

@@ -25,7 +25,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 struct FilterNewArgs {
     /// Name of the project, or the path of its new folder
     name: String,
-    /// rust (reads properties), json (Rust, reads a JSON body), go, c or assemblyscript
+    /// Project template: rust (reads properties), json (Rust, reads a JSON body), go, c or assemblyscript
     #[arg(long, default_value = "rust", value_parser = language)]
     template: Language,
 }

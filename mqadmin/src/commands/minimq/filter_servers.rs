@@ -41,22 +41,22 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 
 #[derive(Args)]
 struct FilterListArgs {
-    /// Only this filter server, host:port; without it all
+    /// Only the filter server at this host:port
     #[arg(short, long)]
     addr: Option<String>,
 }
 
 #[derive(Args)]
 struct FilterPushArgs {
-    /// The module: binary, text or base64
+    /// The WebAssembly module's file: binary, text or base64
     module: String,
     /// The topic
     #[arg(short, long)]
     topic: String,
-    /// The group it filters for
+    /// The consumer group that uses the filter
     #[arg(short, long = "consumerGroup")]
     group: String,
-    /// Class name of the subscription; without it one made from the content
+    /// The subscription's filter class name; by default derived from the module's content
     #[arg(long)]
     name: Option<String>,
 }

@@ -43,19 +43,19 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 struct FilterTestArgs {
     /// A file with the module (binary, text or base64), or a deployed NAME or NAME@VERSION
     module: Option<String>,
-    /// In place of a module: an expression over the JSON body and the properties, as "$.total > 100"
+    /// An expression over the JSON body and properties, such as "$.total > 100", instead of a module
     #[arg(long = "where", conflicts_with = "module")]
     condition: Option<WhereFilter>,
     /// A parameter of the filter, as NAME=VALUE; may be repeated
     #[arg(long = "param")]
     parameters: Vec<Parameter>,
-    /// Another file or deployed filter: lists the messages on which the two differ
+    /// Compares with this module file or deployed filter, and lists the messages on which they disagree
     #[arg(long)]
     against: Option<String>,
-    /// Over the messages of this topic
+    /// Tests the messages of this topic
     #[arg(short, long)]
     topic: Option<String>,
-    /// Over the messages of this file, a JSON object a line; -: standard input
+    /// Tests the messages in this file, one JSON object per line (-: standard input)
     #[arg(short, long)]
     file: Option<String>,
     /// Each line of the file is only a message's body
@@ -69,7 +69,7 @@ struct FilterTestArgs {
     /// Maximum number of messages
     #[arg(long, default_value = "10000", value_parser = within::<u64>(1..=10_000_000))]
     max: u64,
-    /// Prints the messages it keeps
+    /// Prints the messages that the filter keeps
     #[arg(long)]
     print: bool,
 }

@@ -39,10 +39,10 @@ pub(crate) struct ScanArgs {
     /// Shows the newest N messages that match
     #[arg(long, visible_alias = "last", default_value = "50", value_parser = within::<usize>(1..=10_000))]
     pub(crate) max: usize,
-    /// Most messages searched; 0: no limit
+    /// Maximum number of messages to search; 0: no limit
     #[arg(long, default_value = "1000000", value_parser = within::<i64>(0..=i64::MAX))]
     limit: i64,
-    /// Goes on at the place where a search has stopped
+    /// Continues a stopped search from the position that it printed
     #[arg(long)]
     resume: Option<String>,
 }

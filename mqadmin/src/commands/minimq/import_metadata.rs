@@ -39,7 +39,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 }];
 
 #[derive(Args)]
-#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster; they share the queues of the file")))]
+#[command(mut_arg("cluster", |arg| arg.help("All masters of this cluster; the file's queues are divided among them")))]
 struct ImportMetadataArgs {
     /// metadata.json, topic.json or subscriptionGroup.json
     file: String,

@@ -55,7 +55,7 @@ struct KvListArgs {
 struct GroupListArgs {
     #[command(flatten)]
     masters: MastersArgs,
-    /// On a terminal, prints what pipes get: the settings of all groups, also of system groups
+    /// Lists the settings of all groups, including system groups (the default in a pipe)
     #[arg(long)]
     all: bool,
     /// Lists only the groups without members that have not consumed for this long, such as 7d

@@ -51,7 +51,7 @@ struct GroupInQueue {
 pub(crate) struct SkipMessageArgs {
     #[command(flatten)]
     queue: GroupInQueue,
-    /// The message's offset. Nothing changes if the group is elsewhere
+    /// The message's offset. Nothing changes unless the group is at this offset
     #[arg(long, value_parser = integer::<i64>)]
     offset: i64,
     /// Keeps the message as a dead letter of the group
@@ -63,10 +63,10 @@ pub(crate) struct SkipMessageArgs {
 pub(crate) struct SetQueueOffsetArgs {
     #[command(flatten)]
     queue: GroupInQueue,
-    /// The group's offset now. Nothing changes if the group is elsewhere
+    /// The group's current offset. Nothing changes unless it matches
     #[arg(long, value_parser = integer::<i64>)]
     from: i64,
-    /// The next offset that it consumes
+    /// The offset at which the group will continue
     #[arg(long, value_parser = integer::<i64>)]
     to: i64,
 }

@@ -49,7 +49,7 @@ pub(crate) struct UpdateAccountQuotaArgs {
     /// The user, or the access key in plain_acl.yml
     #[arg(short = 'u', long)]
     pub(crate) account: String,
-    /// +key=value or -key, several with , (send.rate, send.bytes, consume.rate)
+    /// Comma-separated changes: +key=value sets a quota, -key removes it. Keys: send.rate, send.bytes, consume.rate
     #[arg(short, long)]
     pub(crate) attributes: String,
 }

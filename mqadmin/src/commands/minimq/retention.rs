@@ -29,7 +29,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "archiveStatus",
-        about: "Show how far back topics reach, and whether the archive works",
+        about: "Show how far back each topic has messages, and whether archiving works",
         example: "archiveStatus -t Orders",
         confirmation: None,
         run: &Run::of(status),
@@ -98,7 +98,7 @@ pub(crate) struct ArchivesArgs {
 
 #[derive(Args)]
 struct MasterArgs {
-    /// The master, name or host:port
+    /// The master's name or host:port
     #[arg(short, long = "brokerAddr")]
     broker: String,
 }
@@ -109,7 +109,7 @@ struct ArchiveRecoverArgs {
     /// The topic
     #[arg(short, long)]
     topic: String,
-    /// First raise reserve.time to this: 36h, 30d or 52w
+    /// First raises the topic's reserve.time to this, such as 36h, 30d or 52w
     #[arg(long, value_parser = parse_hours)]
     keep: Option<i64>,
     #[command(flatten)]

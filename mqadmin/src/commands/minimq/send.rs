@@ -46,30 +46,30 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 struct SendArgs {
     /// The topic
     topic: String,
-    /// One message with this body
+    /// Sends one message with this body
     #[arg(short = 'p', long)]
     body: Option<FreeText>,
     /// Reads this file (-: standard input). Without it, each argument after the topic is a message; without arguments,
     /// reads standard input
     #[arg(short, long)]
     file: Option<String>,
-    /// What a message is: line, json (as consume writes; keeps queues, order, ids and born times), or file [default:
-    /// line]
+    /// What counts as one message: line, json (a line from consume; keeps queues, order, ids and born times), or file
+    /// (the whole input) [default: line]
     #[arg(long, value_parser = variant::<Framing>)]
     each: Option<Framing>,
     #[command(flatten)]
     envelope: Envelope,
-    /// The broker's name, in file order
+    /// Sends to one queue of the broker with this name, in input order
     #[arg(short, long)]
     broker: Option<String>,
-    /// The queue, with -b
+    /// The queue's id, 0 if omitted; needs -b
     #[arg(short = 'i', long = "qid", value_parser = integer::<i32>)]
     queue_id: Option<i32>,
-    /// Sends this many messages, --parallel at a time, and shows their rate and latency. Repeats the given bodies, or
-    /// makes one
+    /// Sends this many messages, --parallel at a time, and shows their rate and latency. Repeats the given bodies, or a
+    /// random one
     #[arg(long, conflicts_with_all = ["file", "each"], value_parser = within(1..=u32::MAX as usize))]
     count: Option<usize>,
-    /// With --count: the bytes of the body that it makes [default: 1024]
+    /// With --count: size of the random body in bytes [default: 1024]
     #[arg(long, conflicts_with_all = ["body", "words"], value_parser = within(1..=MAX_BODY_SIZE))]
     size: Option<usize>,
     #[arg(hide = true, value_name = "BODY")]

@@ -85,10 +85,10 @@ pub(super) struct Envelope {
     /// Tag of every message
     #[arg(short = 'c', long)]
     pub(super) tags: Option<OrEmpty>,
-    /// A property of every message, name=value; may be repeated, or list several with ,
+    /// A property of every message, as name=value; may be repeated or comma-separated
     #[arg(long = "property")]
     pub(super) properties: Vec<String>,
-    /// As --after; a number without a unit is one of the broker's delay levels, usually 1 to 18
+    /// Like --after, but a number without a unit is a delay level of the broker, usually 1 to 18
     #[arg(long, value_parser = parse_delay)]
     pub(super) delay: Option<Delay>,
     /// Delivers every message after this time: 90s, 2h, 300d
@@ -100,7 +100,7 @@ pub(super) struct Envelope {
     /// Priority of every message, from 0; it chooses the queue
     #[arg(long, value_parser = within(0..=u16::MAX))]
     pub(super) priority: Option<u16>,
-    /// Identity of the one message; a topic with dedup.window stores it once, however often it is sent
+    /// Deduplication id for a single message; a topic with dedup.window stores it once, however often it is sent
     #[arg(long)]
     pub(super) dedup_id: Option<String>,
 }

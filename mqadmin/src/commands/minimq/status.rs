@@ -52,16 +52,16 @@ struct StatusArgs {
 
 #[derive(Args)]
 struct TopArgs {
-    /// Seconds between rounds
+    /// Seconds between refreshes
     #[arg(long, default_value = "2", value_parser = seconds, conflicts_with = "once")]
     interval: Duration,
-    /// Stops after this many rounds
+    /// Stops after this many refreshes
     #[arg(long, value_parser = rounds, conflicts_with = "once")]
     times: Option<u64>,
-    /// One round
+    /// Prints once and exits
     #[arg(long)]
     once: bool,
-    /// Groups shown
+    /// Number of groups to show
     #[arg(short, long, default_value = "10", value_parser = within::<usize>(1..=100_000))]
     count: usize,
 }

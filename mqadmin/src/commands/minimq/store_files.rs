@@ -61,7 +61,7 @@ struct StoreDumpArgs {
     /// Only this queue
     #[arg(short = 'i', long = "queueId", value_parser = integer::<i32>)]
     queue_id: Option<i32>,
-    /// Only from this commit-log offset on
+    /// Starts at this commit-log offset
     #[arg(long, value_parser = integer::<i64>)]
     from: Option<i64>,
     /// Maximum number of records

@@ -41,7 +41,7 @@ struct TailArgs {
     topic: String,
     #[command(flatten)]
     content: Content,
-    /// A filter module, run here
+    /// Filters the messages locally with this WebAssembly module
     #[arg(long)]
     wasm: Option<String>,
     /// Begins with the newest N messages that match; in a pipe, with the last N of each queue

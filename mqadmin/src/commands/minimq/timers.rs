@@ -20,7 +20,7 @@ const MAX_RECALLED: usize = 1000;
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "timerList",
-        about: "List the timed messages that wait for a topic, the next one first",
+        about: "List a topic's waiting timed messages, earliest due first",
         example: "timerList -t Orders -k order-17",
         confirmation: None,
         run: &Run::of(list),
@@ -39,23 +39,23 @@ pub(crate) struct TimerListArgs {
     /// The topic
     #[arg(short, long)]
     topic: String,
-    /// Only those with this key or id
+    /// Only messages with this key or id
     #[arg(short, long)]
     key: Option<String>,
-    /// Most messages
+    /// Maximum number of messages
     #[arg(long, default_value = "100", value_parser = within::<usize>(1..=MAX_LISTED))]
     max: usize,
 }
 
 #[derive(Args)]
 pub(crate) struct TimerRecallArgs {
-    /// The topic, with -k
+    /// The topic; needs -k
     #[arg(short, long)]
     topic: Option<String>,
-    /// All messages that wait with this key or id
+    /// Recalls all waiting messages with this key or id
     #[arg(short, long)]
     key: Option<String>,
-    /// Instead of these: the recall handle of one message
+    /// The recall handle of one message, instead of a topic and key
     #[arg(long)]
     handle: Option<String>,
 }

@@ -13,7 +13,7 @@ pub(super) const NOUN: Noun = Noun {
         Verb::Alias("list", "archiveList"),
         Verb::Command(CommandSpec {
             name: "archive describe",
-            about: "Show how far back topics reach, and whether the archive works",
+            about: "Show how far back each topic has messages, and whether archiving works",
             example: "archive describe Orders",
             confirmation: None,
             run: &Run::of(async |cx, args: &DescribeArgs| status(cx, &args.flat).await),

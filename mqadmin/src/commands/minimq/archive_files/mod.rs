@@ -20,14 +20,14 @@ use crate::output::text;
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "archiveList",
-        about: "List what an archive holds of each topic, without a broker",
+        about: "List what an archive holds of each topic; needs no broker",
         example: "archiveList s3://my-bucket/archive",
         confirmation: None,
         run: &Run::offline(async |_, args: &ArchiveListArgs| list(args).await),
     },
     CommandSpec {
         name: "archiveExport",
-        about: "Write archived messages as JSON lines for send, without a broker",
+        about: "Export archived messages as JSON lines that send can read; needs no broker",
         example: "archiveExport s3://my-bucket/archive -t Orders --file orders.jsonl",
         confirmation: None,
         run: &Run::offline(export),
@@ -36,7 +36,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 
 #[derive(Args)]
 struct ArchiveListArgs {
-    /// The archiveLocation: a folder, or s3://BUCKET/PATH. Add /CLUSTER or /CLUSTER/BROKER for a part of it
+    /// The archiveLocation: a folder, or s3://BUCKET/PATH. Add /CLUSTER or /CLUSTER/BROKER to read only that part
     archive: String,
     /// Only this topic
     #[arg(short, long)]
@@ -45,14 +45,14 @@ struct ArchiveListArgs {
 
 #[derive(Args)]
 struct ArchiveExportArgs {
-    /// The archiveLocation: a folder, or s3://BUCKET/PATH. Add /CLUSTER or /CLUSTER/BROKER for a part of it
+    /// The archiveLocation: a folder, or s3://BUCKET/PATH. Add /CLUSTER or /CLUSTER/BROKER to read only that part
     archive: String,
     /// The topic
     #[arg(short, long)]
     topic: String,
     #[command(flatten)]
     period: Period,
-    /// To this file instead of standard output
+    /// Writes to this file instead of standard output
     #[arg(short, long)]
     file: Option<String>,
 }

@@ -44,7 +44,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "restore",
-        about: "Make a broker's store of a backup",
+        about: "Rebuild a broker's store from a backup",
         example: "restore /backups/broker-a /var/lib/minimq/store",
         confirmation: None,
         run: &Run::offline(restore::restore),
@@ -65,7 +65,7 @@ struct UsersArgs {
 struct BackupArgs {
     /// A folder, or s3://BUCKET/PATH. If it has a backup already, only what is new is copied
     backup: String,
-    /// The broker, name or host:port; needed only if there are several sets
+    /// The broker's name or host:port; needed only with several broker sets
     #[arg(short, long = "brokerAddr")]
     broker: Option<String>,
     /// Refuses to back up to the file system of this folder, such as a node's data folder
@@ -81,7 +81,7 @@ struct RestoreArgs {
     backup: String,
     /// The new store: an empty or missing folder
     dir: String,
-    /// Only what the broker had stored at this time
+    /// Restores only what was stored up to this time
     #[arg(long)]
     until: Option<Moment>,
     #[command(flatten)]

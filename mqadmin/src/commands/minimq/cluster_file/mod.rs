@@ -77,7 +77,7 @@ struct FileArgs {
 struct ApplyArgs {
     #[command(flatten)]
     file: FileArgs,
-    /// Allows changes that can lose messages: fewer queues, a shorter time, another filter
+    /// Allows changes that can lose messages, such as fewer queues, shorter retention or another filter
     #[arg(long)]
     allow_loss: bool,
 }

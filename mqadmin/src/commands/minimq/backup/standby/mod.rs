@@ -42,9 +42,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub(crate) struct FollowArgs {
-    /// The copy: an empty folder, or a standby's. For nodes, it is minimq-data/SET on the first machine
+    /// The standby's folder, empty at first. For nodes, use minimq-data/SET on the second site's first machine
     dir: String,
-    /// The set; needed only if there are several, and only at the first start
+    /// The broker set to follow; needed only at the first start, if there are several
     #[arg(short = 'b', long = "brokerName", value_name = "SET")]
     set: Option<String>,
     /// Ends when the copy has caught up
@@ -60,7 +60,7 @@ pub(crate) struct FolderArgs {
 
 #[derive(Args)]
 pub(crate) struct DrillArgs {
-    /// The standby's folder; `standby follow` may go on
+    /// The standby's folder; `standby follow` may keep running
     dir: String,
     /// The new store: an empty or missing folder
     store: String,
@@ -70,14 +70,14 @@ pub(crate) struct DrillArgs {
 pub(crate) struct PromoteArgs {
     /// The standby's folder
     dir: String,
-    /// Goes on if the first site cannot be fenced, and gives up what only that site has
+    /// Promotes even if the first site cannot be fenced, and gives up data not yet copied
     #[arg(long)]
     force: bool,
 }
 
 #[derive(Args)]
 pub(crate) struct ForgetArgs {
-    /// The set
+    /// The broker set
     #[arg(short = 'b', long = "brokerName", value_name = "SET")]
     set: String,
 }
