@@ -83,13 +83,13 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 
 #[derive(Args)]
 struct ConsoleArgs {
-    /// The port; 0 takes a free one. Without this option, a free port is taken if 9877 is in use [default: 9877]
+    /// The port; 0 picks a free one, as does the default if it is in use [default: 9877]
     #[arg(long, value_parser = integer::<u16>)]
     port: Option<u16>,
-    /// The address to listen on. Other addresses than loopback need an account, with which browsers have to sign in
+    /// The address to listen on. A non-loopback address needs an account, which browsers sign in with
     #[arg(long, default_value = "127.0.0.1", value_parser = ip_address)]
     host: IpAddr,
-    /// The host name of a proxy in front of the console. Needs an account too
+    /// The host name of the console's reverse proxy. Needs an account
     #[arg(long = "proxyName")]
     proxy_name: Option<String>,
     /// Seconds between two points of a plot. A plot has 120 points

@@ -29,13 +29,13 @@ pub(crate) struct GroupUpdate<'u> {
     pub(crate) name: &'u str,
     #[arg(skip)]
     pub(crate) consume_timeout_minute: Option<i32>,
-    /// May consume at all [default: true]
+    /// Allows the group to consume [default: true]
     #[arg(short = 's', long = "consumeEnable")]
     pub(crate) consume_enable: Option<bool>,
-    /// May begin at the smallest offset [default: true]
+    /// Stored for compatibility; has no effect [default: true]
     #[arg(short = 'm', long = "consumeFromMinEnable")]
     pub(crate) consume_from_min_enable: Option<bool>,
-    /// May consume as broadcast [default: true]
+    /// Allows broadcast mode [default: true]
     #[arg(short = 'd', long = "consumeBroadcastEnable")]
     pub(crate) consume_broadcast_enable: Option<bool>,
     /// Queues of the retry topic [default: 1]
@@ -47,22 +47,22 @@ pub(crate) struct GroupUpdate<'u> {
     /// Broker id to read from [default: 0]
     #[arg(short = 'i', long = "brokerId", value_parser = integer::<i64>)]
     pub(crate) broker_id: Option<i64>,
-    /// Broker id suggested when far behind [default: 1]
+    /// Broker id suggested to consumers that are far behind [default: 1]
     #[arg(short, long = "whichBrokerWhenConsumeSlowly", value_parser = integer::<i64>)]
     pub(crate) which_broker_when_consume_slowly: Option<i64>,
-    /// Tell members of changes [default: true]
+    /// Notifies members when one joins or leaves [default: true]
     #[arg(short = 'a', long = "notifyConsumerIdsChanged")]
     pub(crate) notify_consumer_ids_changed: Option<bool>,
     /// Consumers of the 5.x SDKs get messages in order. -o json means --output json
     #[arg(short = 'o', long = "consumeMessageOrderly")]
     pub(crate) consume_message_orderly: Option<bool>,
-    /// Their pauses between attempts, as JSON
+    /// Retry delays in receive mode, as JSON
     #[arg(short = 'p', long = "groupRetryPolicy", value_parser = parse_retry_policy)]
     pub(crate) retry_policy: Option<RetryPolicy>,
-    /// Changes: +key=value or -key, several with ,
+    /// Attributes to set (+key=value) or remove (-key), separated by commas
     #[arg(long, value_parser = |text: &str| attribute_changes(text.trim()))]
     pub(crate) attributes: Option<Attributes>,
-    /// Changes the settings given and leaves the others as they are
+    /// Changes only the given settings, and keeps the others
     #[arg(long)]
     pub(crate) patch: bool,
 }

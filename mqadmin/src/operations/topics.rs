@@ -44,28 +44,28 @@ pub(crate) struct TopicUpdate<'u> {
     /// Whether turning `order` off also removes the order configuration. RocketMQ's `mqadmin` keeps it.
     #[arg(skip)]
     pub(crate) removes_order_config: bool,
-    /// Queues to read from [default: 8]
+    /// Number of read queues [default: 8]
     #[arg(short, long = "readQueueNums", value_parser = within(0..=MAX_QUEUES))]
     pub(crate) read_queues: Option<i32>,
-    /// Queues to write to [default: 8]
+    /// Number of write queues [default: 8]
     #[arg(short, long = "writeQueueNums", value_parser = within(0..=MAX_QUEUES))]
     pub(crate) write_queues: Option<i32>,
-    /// 2 write, 4 read, 6 both [default: 6]
+    /// Permission: 2 write, 4 read, 6 both [default: 6]
     #[arg(short, long, value_parser = parse_permission)]
     pub(crate) perm: Option<i32>,
-    /// Keep the order configuration of an ordered topic [default: false]
+    /// Makes the topic ordered, with a fixed list of queues [default: false]
     #[arg(short, long)]
     pub(crate) order: Option<bool>,
-    /// Unit topic [default: false]
+    /// Sets RocketMQ's unit flag [default: false]
     #[arg(short, long)]
     pub(crate) unit: Option<bool>,
-    /// Has unit subscriptions [default: false]
+    /// Sets RocketMQ's unit subscription flag [default: false]
     #[arg(short = 's', long = "hasUnitSub")]
     pub(crate) has_unit_sub: Option<bool>,
-    /// Changes such as +reserve.time=30d or -message.type, several with ,
+    /// Attributes to set (+reserve.time=30d) or remove (-message.type), separated by commas
     #[arg(short, long)]
     pub(crate) attributes: Option<String>,
-    /// Changes the settings given and leaves the others as they are
+    /// Changes only the given settings, and keeps the others
     #[arg(long)]
     pub(crate) patch: bool,
     /// Leaves out the brokers that do not have the topic

@@ -19,7 +19,7 @@ pub(crate) struct CommonArgs {
     /// Name servers, host:port separated by ; [default: NAMESRV_ADDR, else the context in use, else 127.0.0.1:9876]
     #[arg(short, long = "namesrvAddr", value_name = "ADDRS")]
     pub(crate) name_servers: Option<String>,
-    /// Form of the output
+    /// Output format
     #[arg(long, value_name = "FORM", default_value = "text", value_parser = output_format_parser())]
     pub(crate) output: OutputFormat,
     /// Skips the confirmation of destructive commands
@@ -34,28 +34,28 @@ pub(crate) struct CommonArgs {
     /// Connects with TLS [default: MINIMQ_TLS_ENABLE, else no]
     #[arg(long)]
     pub(crate) tls: bool,
-    /// Time for one request [default: 5s; those that brokers pass on: 15s]
+    /// Timeout of each request [default: 5s; those that brokers pass on: 15s]
     #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
     pub(crate) timeout: Option<Duration>,
-    /// Servers asked at once [default: 16]
+    /// Number of servers queried at once [default: 16]
     #[arg(long, value_name = "N", value_parser = within(1..=MAX_PARALLEL))]
     pub(crate) parallel: Option<usize>,
     /// Account that signs every request [default: MINIMQ_ACCESS_KEY, else accessKey of conf/tools.yml]
     #[arg(long = "access-key", value_name = "KEY")]
     pub(crate) own_access_key: Option<String>,
-    /// Its secret; safer in MINIMQ_SECRET_KEY or conf/tools.yml, where no list of processes shows it
+    /// The account's secret; visible in process lists, so prefer MINIMQ_SECRET_KEY or conf/tools.yml
     #[arg(long = "secret-key", value_name = "SECRET")]
     pub(crate) own_secret_key: Option<String>,
     /// File with accessKey, secretKey and securityToken [default: conf/tools.yml below ROCKETMQ_HOME]
     #[arg(long, value_name = "FILE")]
     pub(crate) credentials: Option<String>,
-    /// As --tls, with the certificates that the tls. keys of this file name; it may be a server's
+    /// Connects with TLS, using the tls.* keys in this file, such as a server's configuration
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_config: Option<String>,
-    /// As --tls, and accepts only servers whose certificates a CA in this PEM file has signed
+    /// Connects with TLS, and trusts only server certificates signed by a CA in this PEM file
     #[arg(long, value_name = "FILE")]
     pub(crate) tls_ca: Option<String>,
-    /// Name servers, account and TLS as `mqadmin context add` has saved them
+    /// Uses the name servers, account and TLS settings saved by `mqadmin context add`
     #[arg(long, value_name = "NAME", conflicts_with = "name_servers")]
     pub(crate) context: Option<String>,
     #[arg(skip)]

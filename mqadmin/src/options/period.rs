@@ -33,10 +33,10 @@ impl TimeRange {
 
 #[derive(Args, Default)]
 pub(crate) struct Period {
-    /// Stored not before, as yesterday, "2026-12-23 13:00", -2h, or milliseconds
+    /// Earliest store time, such as yesterday, "2026-12-23 13:00", -2h, or milliseconds
     #[arg(long)]
     pub(crate) begin: Option<Moment>,
-    /// Stored before
+    /// Only messages stored before this time
     #[arg(long)]
     pub(crate) end: Option<Moment>,
 }
@@ -54,10 +54,10 @@ impl Period {
 /// A [`Period`] with the names that the stock tool has.
 #[derive(Args)]
 pub(crate) struct RocketMqPeriod {
-    /// Stored not before, as yesterday, "2026-12-23 13:00", -2h, or milliseconds
+    /// Earliest store time, such as yesterday, "2026-12-23 13:00", -2h, or milliseconds
     #[arg(short, long = "beginTimestamp")]
     begin: Option<Moment>,
-    /// Stored before
+    /// Only messages stored before this time
     #[arg(short, long = "endTimestamp")]
     end: Option<Moment>,
 }

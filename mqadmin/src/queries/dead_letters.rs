@@ -26,19 +26,19 @@ const PULL_BATCH_SIZE: i32 = 32;
 /// Which dead letters are meant. All conditions must hold.
 #[derive(Args)]
 #[command(mut_arg("begin", |arg| {
-    arg.help("Only those that became dead letters at this time or later, as yesterday, \"2026-12-23 13:00\" or -2h")
+    arg.help("Only dead letters stored at this time or later, such as yesterday, \"2026-12-23 13:00\" or -2h")
 }))]
-#[command(mut_arg("end", |arg| arg.help("Only those before this time")))]
+#[command(mut_arg("end", |arg| arg.help("Only dead letters stored before this time")))]
 pub(crate) struct Selection {
     #[command(flatten)]
     pub(crate) period: Period,
-    /// Only those with this tag, or with one of "A || B"
+    /// Only dead letters with these tags, such as "A || B"
     #[arg(long)]
     pub(crate) tag: Option<String>,
-    /// Only those with this key
+    /// Only dead letters with this key
     #[arg(short, long)]
     pub(crate) key: Option<String>,
-    /// Only those with these ids, the producer's or the broker's, separated by commas
+    /// Only these message ids, the producer's or the broker's, separated by commas
     #[arg(short, long)]
     pub(crate) id: Option<List>,
 }

@@ -147,7 +147,7 @@ pub(crate) struct Thresholds {
     /// How far clocks may differ, such as 5s
     #[arg(long, default_value_t = Thresholds::DEFAULT.clock, value_parser = whole_seconds::<86_400>)]
     clock: u64,
-    /// How soon a member that holds messages has to finish one
+    /// How long a member may hold messages without finishing one
     #[arg(long, default_value_t = Thresholds::DEFAULT.stuck, value_parser = whole_seconds::<3_600>)]
     stuck: u64,
     /// How long a group's oldest message may wait

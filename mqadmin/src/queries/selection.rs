@@ -20,16 +20,16 @@ use crate::output::text;
 /// Conditions for what a message contains.
 #[derive(Args)]
 pub(crate) struct Content {
-    /// Tags, as TagA || TagB
+    /// Only these tags, such as TagA || TagB
     #[arg(short = 's', long = "subExpression", default_value = "*")]
     pub(crate) tags: String,
-    /// An SQL92 expression over properties; the broker must allow them
+    /// An SQL92 filter on properties; the broker must allow SQL filters
     #[arg(long)]
     pub(crate) sql: Option<String>,
-    /// An expression over the JSON body and the properties, as "$.total > 100"
+    /// A filter on the JSON body and properties, such as "$.total > 100"
     #[arg(long = "where")]
     pub(crate) condition: Option<WhereFilter>,
-    /// Text that the body contains, in the same upper and lower case
+    /// Only bodies that contain this text (case-sensitive)
     #[arg(long)]
     pub(crate) text: Option<FreeText>,
 }

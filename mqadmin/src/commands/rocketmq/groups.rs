@@ -58,7 +58,7 @@ struct DeleteSubGroupArgs {
     /// The consumer group
     #[arg(short, long = "groupName")]
     group: String,
-    /// Delete its offsets too
+    /// Deletes the group's offsets too
     #[arg(short, long = "removeOffset", default_value = "false", action = Set)]
     remove_offset: bool,
 }

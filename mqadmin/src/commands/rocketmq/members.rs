@@ -65,7 +65,7 @@ struct ProducerConnectionArgs {
     /// The producer group
     #[arg(short, long = "producerGroup")]
     group: String,
-    /// A topic it sends to
+    /// A topic that the group sends to
     #[arg(short, long)]
     topic: String,
 }
@@ -82,13 +82,13 @@ struct ConsumerStatusArgs {
     /// The consumer group
     #[arg(short, long = "consumerGroup")]
     group: String,
-    /// One member
+    /// Only this member
     #[arg(short = 'i', long = "clientId")]
     client_id: Option<String>,
     /// The broker to ask for the members
     #[arg(short, long = "brokerAddr", conflicts_with = "client_id")]
     broker: Option<String>,
-    /// With the stacks of its threads
+    /// Also shows each member's thread stacks
     #[arg(short = 's', long)]
     jstack: bool,
 }

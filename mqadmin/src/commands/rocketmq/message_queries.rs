@@ -90,20 +90,20 @@ struct BodyDisplay {
 /// A member that is to consume the message.
 #[derive(Args)]
 struct Recipient {
-    /// With -d: has that group's member consume it
+    /// With -d: the group whose member consumes the message
     #[arg(short, long = "consumerGroup")]
     group: Option<String>,
-    /// The member
+    /// With -g: that member's client id
     #[arg(short = 'd', long = "clientId")]
     client_id: Option<String>,
 }
 
 #[derive(Args)]
 struct QueryMsgByIdArgs {
-    /// The id, several with ,
+    /// Message ids, separated by commas
     #[arg(short, long = "msgId")]
     id: List,
-    /// Where to look for a producer's id [default: all topics]
+    /// The topic to search for a producer's id [default: all topics]
     #[arg(short, long)]
     topic: Option<String>,
     #[command(flatten)]
@@ -111,7 +111,7 @@ struct QueryMsgByIdArgs {
     /// Sends the message again; a dead letter goes only to its group
     #[arg(short, long = "sendMessage", default_value = "false", action = Set)]
     send_message: bool,
-    /// Refused, because units have no meaning here
+    /// Not supported: give the unit's name servers with -n
     #[arg(short, long = "unitName")]
     unit_name: Option<String>,
     #[command(flatten)]
@@ -123,7 +123,7 @@ struct QueryMsgByIdArgs {
 
 #[derive(Args)]
 #[command(mut_arg("begin", |arg| arg.short('b').visible_alias("beginTimestamp")))]
-#[command(mut_arg("end", |arg| arg.help("Stored not after").short('e').visible_alias("endTimestamp")))]
+#[command(mut_arg("end", |arg| arg.help("Latest store time").short('e').visible_alias("endTimestamp")))]
 struct QueryMsgByKeyArgs {
     /// The topic
     #[arg(short, long)]
@@ -142,16 +142,16 @@ struct QueryMsgByKeyArgs {
     /// K for keys; T is refused, because tags have no index
     #[arg(short = 'p', long = "keyType", default_value = "K")]
     key_type: KeyType,
-    /// Refused: --end shows older messages
+    /// Not supported: use --end for older messages
     #[arg(short, long = "lastKey")]
     last_key: Option<String>,
 }
 
 #[derive(Args)]
 #[command(mut_arg("begin", |arg| arg.short('s').visible_alias("startTime")))]
-#[command(mut_arg("end", |arg| arg.short('e').help("Stored not after").visible_alias("endTime")))]
+#[command(mut_arg("end", |arg| arg.short('e').help("Latest store time").visible_alias("endTime")))]
 struct QueryMsgByUniqueKeyArgs {
-    /// The client's id
+    /// The message id from the producer
     #[arg(short, long = "msgId")]
     id: String,
     /// The topic
@@ -159,7 +159,7 @@ struct QueryMsgByUniqueKeyArgs {
     topic: String,
     #[command(flatten)]
     recipient: Recipient,
-    /// All copies, not the first one only
+    /// Shows all copies, not only the first
     #[arg(short = 'a', long = "showAll", conflicts_with = "group")]
     show_all: bool,
     #[command(flatten)]
@@ -187,7 +187,7 @@ struct QueryMsgByOffsetArgs {
     offset: i64,
     #[command(flatten)]
     display: BodyDisplay,
-    /// Refused for another topic: light message queues are not supported
+    /// Must equal -t: light message queues are not supported
     #[arg(short, long = "routeTopic")]
     route_topic: Option<String>,
 }

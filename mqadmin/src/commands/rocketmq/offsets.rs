@@ -56,13 +56,13 @@ struct ResetOffsetByTimeArgs {
     /// The topic
     #[arg(short, long)]
     topic: String,
-    /// start, end, yesterday, "2026-12-23 13:00", -2h, or milliseconds
+    /// Target time, such as start, end, yesterday, "2026-12-23 13:00", -2h, or milliseconds
     #[arg(short = 's', long, value_parser = Moment::reset_target)]
     timestamp: Moment,
     /// Offsets may move forward too
     #[arg(short, long, default_value = "true", action = Set)]
     force: bool,
-    /// The clients are C++ clients
+    /// The group's consumers are C++ clients
     #[arg(short, long)]
     cplus: bool,
     #[command(flatten)]
@@ -70,7 +70,7 @@ struct ResetOffsetByTimeArgs {
     /// Only this queue, with -b
     #[arg(short, long, value_parser = integer::<i32>, conflicts_with = "cplus")]
     queue: Option<i32>,
-    /// With -q: this offset instead of that of the time. -o json means --output json
+    /// With -q: the target offset, which overrides -s. -o json means --output json
     #[arg(short, long, value_parser = integer::<i64>)]
     offset: Option<i64>,
 }
@@ -83,7 +83,7 @@ struct SkipAccumulatedMessageArgs {
     /// The topic
     #[arg(short, long)]
     topic: String,
-    /// Offsets may move forward
+    /// Must be true: skipping moves offsets forward
     #[arg(short, long, default_value = "true", action = Set)]
     force: bool,
     /// Only this cluster's brokers
@@ -102,7 +102,7 @@ struct CloneGroupOffsetArgs {
     /// The topic
     #[arg(short, long)]
     topic: String,
-    /// true: also topics the source group does not subscribe now
+    /// Copies even if the source group no longer subscribes to the topic
     #[arg(short, long)]
     offline: Option<bool>,
 }

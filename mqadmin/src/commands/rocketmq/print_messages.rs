@@ -52,18 +52,18 @@ struct PrintMsgArgs {
     /// UTF-8, ISO-8859-1, or hex to see bytes [default: UTF-8]
     #[arg(short, long = "charsetName")]
     charset: Option<Charset>,
-    /// Tags, as TagA || TagB
+    /// Only these tags, such as TagA || TagB
     #[arg(short = 's', long = "subExpression", default_value = "*")]
     tags: String,
     #[command(flatten)]
     period: RocketMqPeriod,
-    /// With the bodies
+    /// Prints the bodies too
     #[arg(short = 'd', long = "printBody", default_value = "true", action = Set)]
     print_body: bool,
     /// Maximum number of messages
     #[arg(long, value_parser = integer::<usize>)]
     max: Option<usize>,
-    /// Refused for another topic: light message queues are not supported
+    /// Must equal -t: light message queues are not supported
     #[arg(short, long = "lmqParentTopic")]
     lmq_parent_topic: Option<String>,
 }
@@ -82,7 +82,7 @@ struct PrintMsgByQueueArgs {
     /// UTF-8, ISO-8859-1, or hex to see bytes [default: UTF-8]
     #[arg(short, long = "charsetName")]
     charset: Option<Charset>,
-    /// Tags, as TagA || TagB
+    /// Only these tags, such as TagA || TagB
     #[arg(short = 's', long = "subExpression", default_value = "*")]
     tags: String,
     #[command(flatten)]
@@ -90,7 +90,7 @@ struct PrintMsgByQueueArgs {
     /// Prints the messages
     #[arg(short, long, default_value = "false", action = Set)]
     print_msg: bool,
-    /// With the bodies
+    /// Prints the bodies too
     #[arg(short = 'd', long = "printBody", default_value = "false", action = Set)]
     print_body: bool,
     /// Counts the messages by tag
@@ -116,7 +116,7 @@ struct ConsumeMessageArgs {
     /// The first offset, with -i
     #[arg(short, long, value_parser = integer::<i64>)]
     offset: Option<i64>,
-    /// The group in whose name it is read; no offset is stored
+    /// Reads as this group, without committing offsets
     #[arg(short, long = "consumerGroup", default_value = TOOLS_CONSUMER_GROUP)]
     group: String,
     #[command(flatten)]

@@ -47,26 +47,26 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 
 #[derive(Args)]
 struct SendMsgStatusArgs {
-    /// The broker's name; its own topic is used
+    /// The broker's name, which is also the test topic
     #[arg(short, long = "brokerName")]
     broker: String,
-    /// Bytes of a message
+    /// Message size in bytes
     #[arg(short = 's', long = "messageSize", default_value = "128", value_parser = within::<usize>(0..=MAX_SIZE))]
     message_size: usize,
-    /// Messages
+    /// Number of messages
     #[arg(short, long, default_value = "50", value_parser = within::<usize>(1..=MAX_COUNT))]
     count: usize,
 }
 
 #[derive(Args)]
 struct CheckMsgSendRtArgs {
-    /// The topic; the messages stay in it
+    /// The topic, which keeps the test messages
     #[arg(short, long)]
     topic: String,
-    /// Messages
+    /// Number of messages
     #[arg(short, long, default_value = "100", value_parser = within::<usize>(1..=MAX_COUNT))]
     amount: usize,
-    /// Bytes of a message
+    /// Message size in bytes
     #[arg(short, long, default_value = "128", value_parser = within::<usize>(0..=MAX_SIZE))]
     size: usize,
 }
@@ -76,16 +76,16 @@ struct ClusterRtArgs {
     /// Messages to each broker in a round
     #[arg(short, long, default_value = "100", value_parser = within::<usize>(1..=MAX_COUNT))]
     amount: usize,
-    /// Bytes of a message
+    /// Message size in bytes
     #[arg(short, long, default_value = "128", value_parser = within::<usize>(0..=MAX_SIZE))]
     size: usize,
     /// Only this cluster
     #[arg(short, long)]
     cluster: Option<String>,
-    /// As lines for a log: time|room|cluster|broker|ms
+    /// Prints log lines: time|room|cluster|broker|ms
     #[arg(short, long, default_value = "false", action = Set)]
     print_log: bool,
-    /// The room that -p prints [default: noname]
+    /// The machine room that -p prints [default: noname]
     #[arg(short, long)]
     machine_room: Option<String>,
     /// Seconds between rounds

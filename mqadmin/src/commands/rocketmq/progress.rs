@@ -35,10 +35,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 
 #[derive(Args, Default)]
 pub(crate) struct ConsumerProgressArgs {
-    /// One group, queue by queue; without it all groups
+    /// Shows only this group, queue by queue
     #[arg(short, long = "groupName")]
     group: Option<String>,
-    /// With the client of each queue
+    /// Shows which client consumes each queue
     #[arg(short, long = "showClientIP", default_value = "false", action = Set)]
     show_client_ip: bool,
     /// Sorts all groups by name, size (members), rate or lag

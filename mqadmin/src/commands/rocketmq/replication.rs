@@ -62,7 +62,7 @@ struct GetSyncStateSetArgs {
     /// The name servers that elect masters; by default those of -n
     #[arg(short = 'a', long = "controllerAddress")]
     controllers: Option<String>,
-    /// The broker; without -b and -c: all
+    /// The broker's name; all brokers without -b or -c
     #[arg(short, long = "brokerName")]
     broker: Option<String>,
     /// All brokers of this cluster

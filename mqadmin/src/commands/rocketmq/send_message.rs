@@ -41,7 +41,7 @@ struct SendMessageArgs {
     /// The queue, with -b
     #[arg(short = 'i', long = "qid", value_parser = integer::<i32>)]
     queue_id: Option<i32>,
-    /// Writes a trace of it too
+    /// Also writes a message trace
     #[arg(short, long = "msgTraceEnable", default_value = "false", action = Set)]
     msg_trace_enable: bool,
 }

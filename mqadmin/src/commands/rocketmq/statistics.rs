@@ -42,10 +42,10 @@ struct BrokerConsumeStatsArgs {
     /// The broker, name or host:port
     #[arg(short, long = "brokerAddr")]
     broker: String,
-    /// Time for the request, ms [default: 50000]
+    /// Request timeout in milliseconds [default: 50000]
     #[arg(short, long = "timeoutMillis", value_parser = integer::<u64>)]
     timeout_millis: Option<u64>,
-    /// Smallest difference shown
+    /// Only queues with at least this lag
     #[arg(short, long, default_value = "0", value_parser = integer::<i64>)]
     level: i64,
     /// Ordered topics only

@@ -114,7 +114,7 @@ struct UpdateTopicPermArgs {
     /// The topic
     #[arg(short, long)]
     topic: String,
-    /// 2 write, 4 read, 6 both
+    /// Permission: 2 write, 4 read, 6 both
     #[arg(short, long, value_parser = parse_permission)]
     perm: i32,
 }
@@ -124,7 +124,7 @@ struct TopicRouteArgs {
     /// The topic
     #[arg(short, long)]
     topic: String,
-    /// A table instead of JSON
+    /// Prints a table instead of JSON
     #[arg(short, long)]
     list: bool,
 }
@@ -148,13 +148,13 @@ struct TopicClusterListArgs {
 
 #[derive(Args)]
 struct TopicListArgs {
-    /// With clusters and consumer groups
+    /// Also shows clusters and consumer groups
     #[arg(short, long = "clusterModel")]
     cluster_model: bool,
-    /// On a terminal, prints what pipes get: all names, also of system, retry and dead-letter topics
+    /// Lists all names, also of system, retry and dead-letter topics (the default in a pipe)
     #[arg(long)]
     all: bool,
-    /// Adds figures, and sorts by name, size (bytes on a terminal, otherwise messages), rate or lag
+    /// Adds statistics, and sorts by name, size (bytes on a terminal, otherwise messages), rate or lag
     #[arg(long)]
     sort: Option<Order>,
 }
@@ -167,7 +167,7 @@ struct UpdateOrderConfArgs {
     /// put, get or delete
     #[arg(short, long, value_parser = variant::<Method>)]
     method: Method,
-    /// For put: broker:queues, several with ;
+    /// Queue counts for put, such as broker-a:4;broker-b:4
     #[arg(short = 'v', long = "orderConf")]
     order_conf: Option<String>,
 }

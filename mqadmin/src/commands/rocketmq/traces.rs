@@ -22,17 +22,17 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 }];
 
 #[derive(Args)]
-#[command(mut_arg("end", |arg| arg.help("Stored not after")))]
+#[command(mut_arg("end", |arg| arg.help("Latest store time")))]
 struct QueryMsgTraceByIdArgs {
-    /// The client's id
+    /// The message id from the producer
     #[arg(short, long = "msgId")]
     id: String,
-    /// The topic traces are in
+    /// The topic that stores traces
     #[arg(short, long = "traceTopic", default_value = TRACE_TOPIC)]
     trace_topic: String,
     #[command(flatten)]
     period: RocketMqPeriod,
-    /// Most trace messages read at each broker
+    /// Maximum number of trace messages per broker
     #[arg(short = 'c', long = "maxNum", default_value_t = MAX_TRACES, value_parser = within(1..=10_000))]
     max_num: i32,
 }

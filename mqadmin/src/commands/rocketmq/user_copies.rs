@@ -27,10 +27,10 @@ type Refusals = BTreeMap<String, String>;
 /// The two brokers of a copy.
 #[derive(Args)]
 pub(super) struct Direction {
-    /// The broker to read, name or host:port
+    /// The source broker, name or host:port
     #[arg(short, long = "fromBroker")]
     from: String,
-    /// The broker to change, name or host:port
+    /// The destination broker, name or host:port
     #[arg(short, long = "toBroker")]
     to: String,
 }

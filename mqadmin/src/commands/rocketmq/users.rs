@@ -78,7 +78,7 @@ pub(crate) struct CreateUserArgs {
     /// The user, which clients give as their access key
     #[arg(short, long)]
     username: String,
-    /// The secret key of its clients; - reads it from standard input
+    /// The user's secret key; - reads it from standard input
     #[arg(short, long)]
     password: String,
     /// Normal, or Super, which may do everything
@@ -94,7 +94,7 @@ pub(crate) struct UpdateUserArgs {
     /// The user, which clients give as their access key
     #[arg(short, long)]
     pub(crate) username: String,
-    /// The secret key of its clients; - reads it from standard input
+    /// The user's secret key; - reads it from standard input
     #[arg(short, long)]
     pub(crate) password: Option<String>,
     /// Normal, or Super, which may do everything
@@ -130,7 +130,7 @@ pub(crate) struct GetUserArgs {
 struct ListUserArgs {
     #[command(flatten)]
     target: Target,
-    /// Only names that contain this
+    /// Only names that contain this text
     #[arg(short, long)]
     filter: Option<String>,
 }
@@ -139,7 +139,7 @@ struct ListUserArgs {
 struct CopyUserArgs {
     #[command(flatten)]
     direction: Direction,
-    /// Only these users, separated by ,
+    /// Only these users, separated by commas
     #[arg(short, long)]
     usernames: Option<List>,
 }

@@ -34,13 +34,13 @@ const NEW_SET_WAIT: Duration = Duration::from_secs(60);
 pub(crate) struct ResizeRequest {
     /// The topic
     pub(crate) topic: String,
-    /// Queues on each set
+    /// Number of queues on each broker set
     #[arg(long, alias = "partitions", value_parser = within(1..=MAX_QUEUES))]
     pub(crate) queues: Option<i32>,
     /// The sets that have the topic afterwards, separated by commas
     #[arg(long)]
     pub(crate) sets: Option<List>,
-    /// Pauses the sends even if nothing shows that the topic is ordered
+    /// Pauses sends even if the topic is not known to be ordered
     #[arg(long)]
     pub(crate) ordered: bool,
 }

@@ -37,16 +37,16 @@ pub(crate) struct ScalingArgs {
     /// Does not wait for this group, which may then get messages out of order; may be repeated
     #[arg(long)]
     pub(super) ignore_group: Vec<String>,
-    /// Does not wait for messages in topics that have no group yet, which may then get them out of order
+    /// Does not wait for topics that have no group yet; later groups may get messages out of order
     #[arg(long)]
     pub(super) ignore_unread: bool,
-    /// Does not wait for this set, which has no master; later messages may pass those that it has; may be repeated
+    /// Does not wait for this set without a master; newer messages may overtake its messages; may be repeated
     #[arg(long, value_name = "SET")]
     pub(crate) without: Vec<String>,
-    /// Pauses an ordered topic only when no group lags by more messages at a set
+    /// Waits to pause an ordered topic until each group's lag per set is at most this
     #[arg(long, default_value_t = DEFAULT_MAX_LAG)]
     pub(super) max_lag: u32,
-    /// The time in which all producers fetch a new route
+    /// How long to wait for producers to fetch a new route
     #[arg(long, default_value = "35s", value_parser = times::duration)]
     pub(super) route_wait: Duration,
     /// How long each step waits for a set or a group
