@@ -1,8 +1,7 @@
 //! Detects holes in the archive. Readers get an error at a hole, so that no message is skipped silently.
 //!
-//! Losses are normally recorded with their queue offsets, so any other gap is a hole. Earlier releases record only the
-//! number of lost messages (*unlocated* losses), so a gap in a topic with such losses is judged by its position and
-//! size.
+//! Losses are normally recorded with their queue offsets, so any other gap is a hole. In a topic with unlocated losses,
+//! a gap is instead judged by its position and size.
 
 use std::collections::BTreeMap;
 use std::io;

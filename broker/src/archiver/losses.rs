@@ -177,7 +177,7 @@ impl Archiver {
         let starts = self.archive_starts(topic);
         if missing.is_empty() && !self.reads.holes().contains_key(topic) {
             // No hole is known, but there may be one that no reader has hit yet, for example after a journal repair or
-            // an interrupted takeover of the archive. Search for it.
+            // an interrupted adoption of the archive. Search for it.
             let unexpired = self.reads.unexpired(topic, &listed).segments;
             if self
                 .find_gaps(topic, unexpired, starts.clone())

@@ -6,17 +6,10 @@
 //! journal lists it. Log files and objects are deleted only after the journal record that makes them unneeded is on
 //! disk and confirmed.
 //!
-//! - A segment covers the log offsets `from..to`. A topic's *backlog* is its messages that are not archived yet.
-//! - A topic's *entry* is what the journal knows about its archive: its segment list, its archived queue offsets, and
-//!   its losses. A loss is *unlocated* if only its number of messages is recorded, as in earlier releases. Readers
-//!   skip a gap that an unlocated loss may explain, as they skip a lost one.
+//! - A segment covers the log offsets `from..to`.
+//! - Readers skip a gap that an unlocated loss may explain, as they skip a lost one.
 //! - A topic's manifest may be older than its entry.
-//! - The marker holds the id of the archive's *owner*. An operator makes a set the owner by *adopting* the archive
-//!   (`adopt.rs`).
-//! - Expired messages can be recovered during a *grace period*, unless they lie below the topic's *purge watermark*.
-//! - A topic is *in use* if it is being archived, or still has listed segments. A *fault* is a hole, or a missing or
-//!   damaged segment.
-//! - The *cleaner* is the part of the store that deletes old log files.
+//! - The marker holds the id of the archive's owner, and `adopt.rs` changes the owner.
 
 mod adopt;
 mod age;

@@ -5,7 +5,7 @@
 //! becomes `Current`. The broker serves earlier, in the phase `Stale`, if the wait limit passes (`enforce_wait_limit`),
 //! or if it is a new master whose copy is up to date (`serve_early_if_up_to_date`).
 //!
-//! These phases start over in each term (see `mod.rs`).
+//! These phases start over in each term.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,14 +1,8 @@
 //! The broker's side of the catalog. The architecture page traces a change through these modules.
 //!
-//! The modules use these terms:
-//!
-//! - A set that has joined the catalog is a *member* of it.
-//! - A master *proposes* edits to the leading name server, and *applies* the entries that it reads by making its tables
-//!   match them.
-//! - A *term* is one run of catching up with the catalog and following it, and is unrelated to Raft's terms. A new one
-//!   begins when the broker starts, changes its role, or learns that there is a catalog.
-//! - `Content` is the catalog as read, `Edits` are changes to propose, and `Batch` collects changes of the tables. A
-//!   tombstone is an entry of `Kind::Mark`.
+//! A master proposes edits to the leading name server, and applies the entries that it reads by making its tables match
+//! them. `Content` is the catalog as read, `Edits` are changes to propose, and `Batch` collects changes of the tables.
+//! A tombstone is an entry of `Kind::Mark`.
 
 mod apply;
 mod broker_keys;

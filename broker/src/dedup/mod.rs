@@ -2,7 +2,7 @@
 //!
 //! The commit log is the source of truth. A topic's window holds the log offset of each message and the hash of its
 //! `Identity`. A later send with that hash is a duplicate only if the record at that offset has the same `Identity`.
-//! That record is the send's *first copy*, and the answer waits until the record is durable. The windows are never
+//! That record is the send's first copy, and the answer waits until the record is durable. The windows are never
 //! persisted. A lost entry can cause a duplicate, but never a lost message.
 
 mod append;

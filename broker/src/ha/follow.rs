@@ -386,8 +386,9 @@ impl Follower<'_> {
         };
         self.replication.master.progress.record_connect(master_end);
         self.has_connected = true;
-        // If the master lacks confirmed records, notify it, so that it restarts. With elections, only an electable
-        // slave does so. Any other slave cannot take over, so the same master would be elected and restarted forever.
+        // If the master lacks confirmed records, notify it, so that it restarts. With elections, only a slave that
+        // could be elected does so. Any other slave cannot take over, so the same master would be elected and restarted
+        // forever.
         let may_notify =
             !self.replication.role.uses_elections() || self.replication.role.files.is_electable();
         if let Some(at) = lost_from

@@ -4,11 +4,6 @@
 //! A master's side starts in `feed`, and a slave's in `follow` and `copy`. They speak the protocol in `frame` or, with
 //! a RocketMQ broker, the one in `plain`. The state machine in `role` decides whether a broker is master or slave, and
 //! `transition` executes its actions.
-//!
-//! A *promotion* is an operator's command that makes a slave master. An election is *unclean* if the winner may lack
-//! acknowledged messages. An epoch's number jumps to a new *generation* when an operator accepts a loss of messages: by
-//! a promotion, or by a forced or unclean election. Records that a slave truncates are *quarantined*: saved in a
-//! separate file.
 
 mod confirmed;
 mod copy;

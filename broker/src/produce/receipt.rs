@@ -117,9 +117,9 @@ fn build_receipt(
 }
 
 impl Receipt {
-    /// Corrects the receipt of a send with duplicates, so that it names the *first copies*: the messages that were
-    /// stored earlier. A duplicate's outcome already has the offsets of its first copy, so only the id and the queue
-    /// are replaced. The first copies may lie in different queues, so `placements` lists each message.
+    /// Corrects the receipt of a send with duplicates, so that it names their first copies. A duplicate's outcome
+    /// already has the offsets of its first copy, so only the id and the queue are replaced. The first copies may lie
+    /// in different queues, so `placements` lists each message.
     #[cold]
     fn use_first_copies<'s>(
         &mut self,

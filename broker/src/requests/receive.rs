@@ -1,4 +1,4 @@
-//! The handlers of receive mode. They validate requests to receive messages and to *settle* them (acknowledge, delay,
+//! The handlers of receive mode. They validate requests to receive messages and to settle them (acknowledge, delay,
 //! retry or reject), and submit them to the workers of `consume::receive`.
 
 use std::collections::BTreeMap;

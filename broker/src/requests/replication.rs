@@ -1,6 +1,6 @@
 //! Requests about roles and replication: promoting a slave, handing over the master's role, and the replication status.
 //!
-//! An operator sends `elect_master` to a slave. That slave, the *successor*, then sends `hand_over` requests to the old
+//! An operator sends `elect_master` to a slave. That slave, the successor, then sends `hand_over` requests to the old
 //! master, each with one step:
 //!
 //! 1. `pause`: the master stops accepting sends, and answers with the end of its log. The successor copies the log up

@@ -2,14 +2,8 @@
 //! random faults that a seed determines. Transport, handlers, services, metadata, store, role changes, replication and
 //! Raft are the real code. Clocks, disks, the network and filter modules are simulated.
 //!
-//! - Time advances in *ticks*. `world` has the main loop.
-//! - A *scenario* is the configuration that the seed chooses for one broker set.
-//! - A *host* is one simulated machine. Its id is its index in its set, and its *node* its number in the network.
-//! - An *actor* is a task that plays a client or an operator. It and its steps return `None` to give up, for example
-//!   after a refusal or a lost connection. That is no test failure.
-//! - The *model* is the expected state, derived from the actors' requests and answers. A message's *number* is its
-//!   index there.
-//! - An *audit* checks the brokers' logs and tables from the inside.
+//! `world` has the main loop. An actor and its steps return `None` to give up, for example after a refusal or a lost
+//! connection. That is no test failure.
 //!
 //! `ageing` is the last phase of the main test. These modules are tests of their own:
 //!

@@ -139,6 +139,8 @@ pub(super) struct Model {
     pub(super) purged_below: BTreeMap<&'static str, i64>,
     /// The groups for which an operator has tried to replay a dead letter.
     pub(super) replayed: BTreeSet<&'static str>,
+    /// Locks that keep two actors from doing the same job at once, such as pulling one queue for one group. The key
+    /// names the job.
     pub(super) actor_locks: BTreeMap<String, Arc<tokio::sync::Mutex<()>>>,
     pub(super) actor_state: ActorState,
 }
@@ -236,9 +238,10 @@ impl Model {
         let consumption = self.consumption_mut(group, number);
         consumption.deliveries += 1;
         consumption.replayed_ms = None;
-        // Record from when the message may be a dead letter. That normally takes `RETRIES + 1` deliveries, but a broker
-        // crash may use up an attempt without a delivery. The time is backdated by one tick, since the broker acted
-        // before the client saw the delivery.
+        // Remember the earliest time at which the message may be a dead letter. Becoming one normally takes `RETRIES +
+        // 1` deliveries, but a broker crash may use up an attempt without a delivery. The broker acted before the
+        // client saw the delivery, so the time is backdated by a quiet tick, the longer tick that is used while no
+        // faults are injected.
         if consumption.deliveries >= RETRIES {
             consumption
                 .failed_ms

@@ -71,6 +71,7 @@ impl ArchivedTopic {
         self.retired.contains_key(&segment.upload_id) || self.segments.contains(segment)
     }
 
+    /// Whether the topic is being archived, or still has listed segments.
     pub(crate) fn is_in_use(&self) -> bool {
         self.hours > 0 || !self.segments.is_empty()
     }

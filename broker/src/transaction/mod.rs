@@ -1,10 +1,10 @@
 //! Transactions (`TransactionalMessageServiceImpl` of RocketMQ 4.9.8). A half message is stored in
 //! `RMQ_SYS_TRANS_HALF_TOPIC`, where consumers do not see it. A commit stores it again under its own topic.
 //!
-//! A *round* scans the half messages in order, and checks those that have not ended. A message is not checked during
-//! its *immunity time*, which gives the producer time to end the transaction. The queue is append-only, so a message
-//! that a later round must see again is *requeued*: copied to the end of the queue. After too many checks it is
-//! *discarded* to `TRANS_CHECK_MAX_TIME_TOPIC`, from where an operator can resume it.
+//! A round scans the half messages in order, and checks those that have not ended. A message is not checked during its
+//! *immunity time*, which gives the producer time to end the transaction. The queue is append-only, so a message that a
+//! later round must see again is requeued. After too many checks it is *discarded* to `TRANS_CHECK_MAX_TIME_TOPIC`,
+//! from where an operator can resume it.
 //!
 //! A transaction can thus have several copies, and the producer may answer for any of them. A transaction is identified
 //! by `original_offset`, the queue offset of its first half message. Copies and op messages carry that offset as their

@@ -7,9 +7,8 @@
 //! - A message is dropped if its topic is deleted, and never reaches a later topic of that name.
 //!
 //! All timers are records in one internal queue, which is divided into *blocks* of `TIMERS_PER_BLOCK` consecutive
-//! offsets. A timer is *finished* once it has been delivered, recalled or moved, and the journal records which timers
-//! are finished. Despite its name, the type `Timer` stands for an entry of any queue of waiting messages. Half messages
-//! are scheduled by the `transaction` module.
+//! offsets. The journal records which timers are finished. Despite its name, the type `Timer` stands for an entry of
+//! any queue of waiting messages. Half messages are scheduled by the `transaction` module.
 
 mod accept;
 mod census;

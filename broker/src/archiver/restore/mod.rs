@@ -221,7 +221,7 @@ impl Archiver {
         Ok(())
     }
 
-    /// Saves a topic's manifest with fresh grace periods, and without the `abandoned` marks that an earlier takeover
+    /// Saves a topic's manifest with fresh grace periods, and without the `abandoned` marks that an earlier adoption
     /// may have put on the restored segments.
     async fn restore_manifest(self: &Arc<Self>, plan: &RestorePlan) -> Result<(), Refusal> {
         let mut manifests = self.manifests.lock().await;

@@ -148,7 +148,7 @@ impl Archiver {
             .max();
         objects.retain(|object| {
             // An abandoned segment comes from the archive's previous owner, and reaches beyond `fork_offset`, where the
-            // new owner's list ended at the takeover. Once the new owner has archived past that offset, its messages
+            // new owner's list ended at the adoption. Once the new owner has archived past that offset, its messages
             // replace the abandoned ones.
             let is_replaced = manifest
                 .abandoned

@@ -1,7 +1,6 @@
 //! Consumer offsets (`ConsumerOffsetManager` of RocketMQ 4.9.8).
 //!
-//! A group's *position* in a queue is the offset of the next message that it will consume. A queue or a topic is
-//! *young* while all its messages, from offset 0 on, are still in memory.
+//! A group's position in a queue is the offset of the next message that it will consume.
 
 mod by_time;
 mod commit;

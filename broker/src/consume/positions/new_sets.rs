@@ -1,9 +1,8 @@
 //! Keeps a consumer group from skipping messages when its topic is extended to this broker set.
 //!
-//! A new group may start at the end of a queue. But a *reader*, a group that already consumes the topic at another set,
-//! must start this set's queues at the beginning. A discovery task (`requests/outgoing/readers.rs`) asks the other sets
-//! for their readers, and each reader gets ordinary committed offsets here. Until the other sets have answered, every
-//! group starts at the beginning.
+//! A new group may start at the end of a queue. But a reader must start this set's queues at the beginning. A discovery
+//! task (`requests/outgoing/readers.rs`) asks the other sets for their readers, and each reader gets ordinary committed
+//! offsets here. Until the other sets have answered, every group starts at the beginning.
 //!
 //! A set that the name servers do not list cannot be asked, so its readers may be mistaken for new groups. That mistake
 //! is corrected later. For example, group G reads the topic at set A, and A is down:

@@ -190,7 +190,7 @@ impl Positions {
     pub(super) fn is_fully_in_memory(&self, topic: &str, queue_id: i32) -> bool {
         let reader = self.store.reader();
         let tiers = TieredQueue::of(&self.store, topic, queue_id);
-        // If message 0 exists only in the archive, it may be years old, so the queue is not young.
+        // If message 0 exists only in the archive, it may be years old, and does not count as being in memory.
         let begins_in_archive =
             || tiers.archived().is_some() && !matches!(tiers.local_time(0), Ok(Some(_)));
         if tiers.local().start > 0 || begins_in_archive() {

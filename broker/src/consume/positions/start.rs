@@ -57,7 +57,8 @@ impl Positions {
         starts_at_beginning.then(|| self.first_offset(topic, queue_id))
     }
 
-    /// As in RocketMQ, a new group gets all messages of a young topic.
+    /// Whether all the topic's messages, from offset 0 on, are still in memory. As in RocketMQ, a new group then gets
+    /// all of them.
     fn is_young(&self, topic: &str) -> bool {
         self.queue_ids(topic)
             .all(|queue_id| self.is_fully_in_memory(topic, queue_id))

@@ -3,12 +3,8 @@
 //!
 //! - A worker reads the queues of its topic and of the group's retry topic. It plans steps without a lock, and writes
 //!   them to the journal only if the group's in-flight state has not changed meanwhile.
-//! - A *waiter* is a receive request that waits for messages. A *search* reads and filters the queues for one waiter,
-//!   and a *round* is one pass over the waiters.
-//! - A pending message is *due* when it may be delivered.
-//! - To *settle* a message is to acknowledge it, change its invisible time, or report its failure.
-//! - All topics of a group share one retry topic. A worker that reads a retry of another topic *parks* it: the message
-//!   becomes pending, and is reserved for that topic's worker.
+//! - Each round of a worker is one pass over its waiters.
+//! - All topics of a group share one retry topic. A worker that reads a retry of another topic therefore parks it.
 
 mod archive_loads;
 mod connection;

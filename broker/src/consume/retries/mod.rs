@@ -1,5 +1,4 @@
-//! Handles messages that a consumer group has failed to process. A *letter* is a dead letter. It is *handled* once an
-//! operator has replayed or discarded it.
+//! Handles messages that a consumer group has failed to process.
 
 mod dead_letters;
 mod recent_letters;

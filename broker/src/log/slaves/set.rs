@@ -4,7 +4,7 @@
 //! - Reads. The log's *dispatch cap*, which is set only here, keeps unconfirmed messages out of the consume queues. A
 //!   slave takes its cap from its master.
 //! - Writes. Sends are refused while too few brokers are in sync. They are also refused unless this master has a
-//!   running lease from every electable slave, since there might otherwise be two masters.
+//!   running lease from every slave that could be elected, since there might otherwise be two masters.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;

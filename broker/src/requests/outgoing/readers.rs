@@ -1,6 +1,5 @@
-//! Finds the *readers* of each topic, the groups that consume it at other broker sets. Unlike a new group, a reader
-//! must consume this set's queues from the beginning (see `consume/positions/new_sets.rs`). The task runs *discovery
-//! rounds*:
+//! Finds the readers of each topic by asking the other broker sets. Unlike a new group, a reader must consume this
+//! set's queues from the beginning (see `consume/positions/new_sets.rs`). The task runs in rounds:
 //!
 //! 1. `find_sets` gets the other broker sets from the name servers.
 //! 2. `announce_starts` tells them about new groups that have started here.

@@ -1,8 +1,7 @@
 //! Handles the requests with which producers send a message or a batch. The main path is in `append`.
 //!
-//! To *plan* a send is to validate it, and to choose the topic, queue and properties with which it is stored. A send
-//! that cannot be stored yet is *parked*: a task of its own stores and answers it. The connection's later sends to that
-//! topic are parked behind it, in `PendingQueues`, so that they keep their order.
+//! A parked send has a task of its own, which stores and answers it. The connection's later sends to that topic are
+//! parked behind it, in `PendingQueues`, so that they keep their order.
 
 mod acknowledge;
 mod append;

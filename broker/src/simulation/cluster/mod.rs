@@ -3,10 +3,8 @@
 //!
 //! `cluster init` creates the catalog, or rebuilds it after a loss.
 //!
-//! Brokers apply catalog changes with a delay, so the checks must know how stale an answer may be. The model tracks
-//! this for each *term* of a broker, a period without a restart or a role change. The term's *horizon* is a point in
-//! time: a broker that serves requests must have applied all changes that were acknowledged before it. A horizon of 0
-//! requires nothing.
+//! Brokers apply catalog changes with a delay, so the checks must know how stale an answer may be. The model therefore
+//! tracks a horizon for each term of a broker. A horizon of 0 requires nothing.
 
 mod faults;
 mod init;

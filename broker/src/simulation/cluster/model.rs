@@ -1,5 +1,5 @@
 //! The expected state of the cluster simulation. From the answers that operators and producers got, it derives which
-//! settings a broker may report and which messages must survive. The parent module defines *term* and *horizon*.
+//! settings a broker may report and which messages must survive.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! The settings workload of the cluster simulation. For each kind of entry in the catalog, it picks one `Setting` and
 //! treats it as a register that holds a number. Simulated operators write a setting through any broker, read it from
-//! any other, and check the value against the history of writes. The parent module defines *horizon* and *term*.
+//! any other, and check the value against the history of writes.
 
 use futures_util::future::join_all;
 use minimq_common::properties_file::PropertiesFile;

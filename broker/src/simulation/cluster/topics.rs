@@ -2,7 +2,7 @@
 //! sends to them, and checks that the right messages survive.
 //!
 //! A broker may rightly accept a message for a topic that was just deleted. The checks allow for that with the broker's
-//! horizon. The parent module defines *horizon* and *term*.
+//! horizon.
 
 use std::collections::BTreeSet;
 
