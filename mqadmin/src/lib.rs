@@ -44,14 +44,16 @@
 //!
 //! - A set *joins* the catalog when its own settings are merged into it. From then on it *follows* the catalog: it
 //!   applies each change, and keeps a copy. A broker's *standing* (`CatalogMembership`) says whether it does so.
+//! - To *admit* a set is the last step of joining: its master is told to follow the catalog.
 //! - The *proposer* is the master to which `mqadmin` sends a change of the catalog. It validates the change, and
 //!   proposes it to the name servers.
 //! - A *site* is one installation of a cluster. It is *fenced*, that is closed to producers and consumers, when a
 //!   second site takes over. The console's type `Site` is unrelated: it is the console's state for one account.
 //! - A set is *active* if it takes new topics, *draining* while its producers are moved away, and *retired* once it is
-//!   removed from the cluster.
+//!   removed from the cluster. A draining set is read-only in the routes, and *sealed* once it also refuses sends.
 //! - A *resize* changes a topic's placements in steps, which are recorded in the topic's catalog entry. Draining or
-//!   resuming a set can also start one.
+//!   resuming a set can also start one. A topic is *paused* while a resize stops its sends, and *switched* once it has
+//!   its new write queues.
 //! - *Remains* are the messages still left in queues that are to be removed, or at a set that is to be retired.
 //!
 //! Topics and groups (`operations`):
@@ -66,6 +68,7 @@
 //!   order.
 //! - A *risk* is a harmful effect of a change that brokers would not refuse: the change loses messages, breaks their
 //!   order, or does not work as written.
+//! - A *cluster file* describes topics, groups, filters, users and quotas in YAML, for `export`, `diff` and `apply`.
 //!
 //! Messages and filters (`commands`, `queries`):
 //!
@@ -79,12 +82,26 @@
 //! - To *deploy* a filter is to store its module at the brokers, as the next version of that filter. An *attachment*
 //!   applies a deployed filter, or a `--where` expression, to one group and topic.
 //!
+//! Backups (`commands/minimq/backup`):
+//!
+//! - A *part* is a range of the commit log, stored as one file.
+//! - A *run* is one execution of `mqadmin backup`. The *manifest* is the file that lists the parts and completed runs.
+//! - A *queue list* says at which offset each queue begins, and which topics are deleted.
+//! - A *standby* is a folder at a second site with a growing copy of the log of one set, the *source*. Each *round*
+//!   appends what is new in the source's log.
+//!
 //! The state of a cluster (`queries/cluster`, `queries/diagnosis`):
 //!
 //! - A *node* (`Node`) is any one broker, with the name server in its process if it has one. A *cluster of nodes*,
 //!   however, is one that consists of `minimq node` processes.
 //! - A *member* of a set is one of its brokers, whereas a member of a group is one of its clients.
+//! - A node is *lost* if it is down although its set lists it as a member.
 //! - A *finding* is a problem that the diagnosis reports, with its reason and remedy.
+//!
+//! The web console (`console`):
+//!
+//! - An *action* is a change to the cluster that the console offers.
+//! - The *roster* lists the servers that the console has seen. One that is no longer registered is *missing*.
 #![forbid(unsafe_code)]
 // All output must go through `output::report`, which escapes user-supplied text.
 #![warn(clippy::print_stdout, clippy::print_stderr)]

@@ -2,8 +2,7 @@
 //!
 //! `server` handles HTTP, `guard` decides whether to admit a request, `perform` makes changes to the cluster, and most
 //! other modules are pages. A page gets the `Fields` of its query or form, and a `Site`, which is the console's state
-//! for one account. An *action* is a change that the console offers. The *roster* lists the servers that the console
-//! has seen; a server that is no longer registered is *missing*.
+//! for one account.
 
 mod actions;
 mod clients;

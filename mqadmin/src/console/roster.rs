@@ -1,5 +1,5 @@
-//! Remembers the brokers and filter servers that the web console has seen. Name servers forget a server that stops, so
-//! without this list a cluster that has lost a server would look healthy, and its totals would look complete.
+//! The web console's roster of brokers and filter servers. Name servers forget a server that stops, so without the
+//! roster a cluster that has lost a server would look healthy, and its totals would look complete.
 //!
 //! The user *dismisses* servers that were removed on purpose, with the button "Forget missing servers".
 

@@ -1,8 +1,7 @@
 //! The cluster diagnosis. Each submodule checks one area, usually in a function `examine`, and yields a `Finding` for
 //! each problem.
 //!
-//! A node is *lost* if it is down although its set lists it as a member. A set is *halted* if lost nodes have left it
-//! without a master, or with too few members to accept sends.
+//! A set is *halted* if lost nodes have left it without a master, or with too few members to accept sends.
 
 mod archive;
 mod catalog;

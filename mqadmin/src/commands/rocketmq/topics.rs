@@ -554,7 +554,8 @@ async fn update_order_config(cx: &Context, args: &UpdateOrderConfArgs) -> Outcom
             check_queues(cx, topic, conf).await?;
             let replace_all = true;
             cx.admin.set_order_config(topic, conf, replace_all).await?;
-            // Read the value back, because the name servers may adjust it before they store it.
+            // Read the value back, because the name servers may adjust it: they may leave out inactive sets, and they
+            // keep the old list if the new one only reorders it.
             let stored = cx.admin.order_config(topic).await?;
             Ok(match stored.filter(|stored| !cx.dry_run && stored != conf) {
                 None => Report::done(format!("update orderConf success. topic=[{topic}], orderConf=[{conf}]")),
@@ -562,8 +563,8 @@ async fn update_order_config(cx: &Context, args: &UpdateOrderConfArgs) -> Outcom
                     "another orderConf is stored. topic=[{topic}], orderConf=[{stored}]"
                 ))
                 .with_failures([format!(
-                    "{stored} was stored, because draining and retired sets take no messages, and the same parts in \
-                     another order would move keys"
+                    "{stored} was stored, because draining and retired sets take no messages, and only reordering \
+                     the stored list would move message keys to other queues"
                 )]),
             })
         }

@@ -121,8 +121,8 @@ impl Candidate {
     /// the set or the catalog.
     ///
     /// If a set has stored messages of a topic after the catalog deleted that topic, the set leaves the deletion
-    /// pending. To keep such topics, a member may join again. That join merges nothing, but makes the set skip the
-    /// pending deletions.
+    /// pending. To keep such topics, a set that has already joined may join again. That join merges nothing, but makes
+    /// the set skip the pending deletions.
     pub(crate) async fn join(&self, cx: &Context, prefer: &[String]) -> Result<Joined, Failure> {
         let cluster = &self.master.cluster;
         // If the set uses access control, the name servers must too, because the catalog will hold the set's passwords.

@@ -1,7 +1,6 @@
 //! Changes to a cluster that has a catalog.
 //!
-//! Most changes are sent to the proposer. `init`, `join` and `fence` write directly to the name servers. To *admit* a
-//! set is the last step of joining: its master is told to follow the catalog, and the set becomes a *member*.
+//! Most changes are sent to the proposer. `init`, `join` and `fence` write directly to the name servers.
 
 pub(crate) mod applied;
 pub(crate) mod fence;

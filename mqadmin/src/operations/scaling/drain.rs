@@ -8,7 +8,7 @@
 //!
 //! `plan` finds these topics, and `execute_moves` then takes these steps:
 //!
-//! 1. Pause the ordered topics, and *switch* all moved topics to their new write queues.
+//! 1. Pause the ordered topics, and switch all moved topics to their new write queues.
 //! 2. Change the set's state, and wait for producers to fetch the new routes.
 //! 3. For a drain, seal the set, so that it refuses sends.
 //! 4. Unpause each topic once its groups have no lag.
@@ -78,6 +78,8 @@ pub(crate) async fn drain_or_resume(
     }
     let mut moves = plan(session, set, direction).await?;
     if session.cx.dry_run {
+        // Warn if a real run would have to wait: for a name server that is down, for a set that cannot host a topic, or
+        // for lag that would make a pause long.
         session.warn_of_obstacle(&moves).await;
         return Ok(moves);
     }
@@ -108,7 +110,8 @@ pub(super) fn is_only_set(session: &Session<'_>, set: &str, placements: &Placeme
         let mut others = placements
             .iter()
             .filter(|(other, _)| *other != set && session.is_active(other));
-        // If the topic takes no sends at `set` anyway, any other active set that has it is enough.
+        // Another set can take over if it accepts the topic's sends. If `set` itself accepts none, there are no sends
+        // to take over, so the other set only needs to have the topic.
         !others.any(|(_, placement)| takes_sends(placement) || !takes_sends(at_set))
     })
 }
@@ -274,8 +277,8 @@ impl Planner<'_> {
             if resize.step == ResizeStep::Aborting {
                 resize.step = ResizeStep::Switched;
             }
-            // Producers see no write queues at an inactive set, even if `updateTopic -c` has configured some. So a new
-            // move records no write queues for the set in `from`, to which an abort would return.
+            // An abort restores `from`, so `from` must have the write queues that producers used before this move. At
+            // an inactive set they used none, even if `updateTopic -c` has configured some there.
             if unfinished.is_none() && !session.is_active(set) {
                 resize
                     .from

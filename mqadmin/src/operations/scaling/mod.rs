@@ -4,11 +4,11 @@
 //! `mqadmin` drives the process. Each step is stored in the catalog before it takes effect, and can be repeated.
 //! Brokers only apply the catalog's entries.
 //!
-//! - A draining set is read-only in the routes. It is *sealed* once it also refuses sends.
-//! - The record of a resize has the old placements (`from`), the new ones (`to`), the step, and the *owner*: the run of
-//!   `mqadmin` that drives it. Another run may take the resize over.
-//! - When the queues of an ordered topic change, a key may map to another queue, where its new messages could overtake
-//!   its old ones. So the topic's sends are *paused* meanwhile.
+//! The record of a resize has the old placements (`from`), the new ones (`to`), the step, and the run of `mqadmin` that
+//! drives it (`owner`). Another run may take the resize over.
+//!
+//! When the queues of an ordered topic change, a key may map to another queue, where its new messages could overtake
+//! its old ones. So the topic is paused meanwhile.
 
 pub(crate) mod drain;
 mod fitness;

@@ -255,7 +255,7 @@ impl Session<'_> {
             self.wait_for_new_routes(moves).await?;
             self.wait_for_clients(self.args.route_wait, "producers to fetch the new routes")
                 .await?;
-            // If this run has taken the resize over, the previous owner may have overwritten the key mappings since. So
+            // If this run has taken the resize over, the previous run may have overwritten the key mappings since. So
             // store them again, and repeat the wait if any had to be corrected.
             if !self.store_key_mappings(moves).await? {
                 return Ok(());
@@ -437,7 +437,7 @@ impl Session<'_> {
         .await
     }
 
-    /// Stores the first step of each move, with this run as its owner. An unordered topic is switched at once.
+    /// Stores the first step of each move, and records that this run drives it. An unordered topic is switched at once.
     async fn begin_moves(&self, moves: &[TopicMove]) -> Result<(), Failure> {
         self.edit_catalog(&|edits| {
             for topic_move in moves {

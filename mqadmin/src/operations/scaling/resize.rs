@@ -294,7 +294,7 @@ fn target_placements(
     Ok(to)
 }
 
-/// Takes the steps in the module's description. A dry run only warns of obstacles.
+/// Takes the steps in the module's description. A dry run only warns if the resize could not begin yet.
 async fn run(session: &Session<'_>, change: TopicMove) -> Result<Resized, Failure> {
     let moves = std::slice::from_ref(&change);
     let mut remains = Vec::new();

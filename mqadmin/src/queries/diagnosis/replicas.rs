@@ -55,7 +55,8 @@ fn check_failover_keys(master: &Node, slave: &Node) -> Vec<Finding> {
     differences.collect()
 }
 
-/// Skips halted sets, and slaves with a failed disk, because other checks report those causes.
+/// Skips sets that accept no sends because of lost nodes, and slaves with a failed disk. Other checks report those
+/// causes.
 pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     let mut findings = Vec::new();
     for set in state

@@ -47,7 +47,7 @@ pub(super) struct Archive<'a> {
 }
 
 impl<'a> Archive<'a> {
-    /// Lists the archive's segments, and fails if there are none.
+    /// Lists the archive's segments (the objects that hold its messages), and fails if there are none.
     pub(super) async fn open(location: &str, topic: Option<&'a str>) -> Result<Self, Failure> {
         let storage =
             Storage::open_for(location, Purpose::Export).map_err(Failure::from_storage_error)?;

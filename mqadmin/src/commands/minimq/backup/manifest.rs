@@ -116,7 +116,7 @@ impl Manifest {
             .transpose()
     }
 
-    /// The progress file only saves time, so a damaged one is treated as missing.
+    /// An unfinished run's list of parts only saves time, so a damaged list is treated as missing.
     pub(super) async fn read_progress(storage: &BackupStorage) -> Result<Option<Self>, Failure> {
         let ObjectLookup::Whole(stored) =
             storage.find(PROGRESS_FILE, METADATA_LENGTH_RANGE).await?

@@ -1,9 +1,5 @@
 //! The commands `backup`, which copies a running broker's data, and `restore`, which builds a store from the copy. A
 //! `standby` copies the data straight into a store. `docs/internals/backup-format.md` describes the files of a backup.
-//! - A *part* is a range of the commit log, stored as one file.
-//! - A *run* is one execution of `mqadmin backup`.
-//! - The *manifest* is the file that lists the parts and the completed runs.
-//! - A *queue list* says at which offset each queue begins, and which topics are deleted.
 
 mod encryption;
 mod files;

@@ -287,7 +287,7 @@ impl Planner<'_> {
     }
 
     /// Completes the attachment `after` with the settings in `entry` and with `version`, and plans it at each set.
-    /// `version` is empty for an expression. A change that may drop more messages is recorded as a loss.
+    /// `version` is empty for an expression. A change that may drop more messages needs `--allow-loss`.
     fn plan_attach(
         &mut self,
         path: &[&str],

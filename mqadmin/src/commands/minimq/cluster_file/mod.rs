@@ -1,6 +1,6 @@
-//! `mqadmin export`, `diff` and `apply`: declarative configuration with a *cluster file*, a YAML description of topics,
-//! groups, filters, users and quotas. `diff` and `apply` read the file and the state of each broker set, and plan the
-//! changes section by section. `apply` sends them, then plans again to verify that no difference is left.
+//! `mqadmin export`, `diff` and `apply`: declarative configuration with a cluster file. `diff` and `apply` read the
+//! file and the state of each broker set, and plan the changes section by section. `apply` sends them, then plans again
+//! to verify that no difference is left.
 //!
 //! A plan's *losses* are its changes that could lose messages. `apply` makes them only with `--allow-loss`. A `path`
 //! such as `["groups", name, "sets"]` is a list of YAML keys, from which the line number for an error message is found.

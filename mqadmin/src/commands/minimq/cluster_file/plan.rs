@@ -132,7 +132,7 @@ impl Plan {
         result.map_err(|error| self.add_error(path, error)).ok()
     }
 
-    /// Records a risk as an error, a loss or a warning, and returns how `apply` reacts to it.
+    /// Records a risk as an error, a possible loss of messages or a warning, and returns how `apply` reacts to it.
     pub(super) fn add_risk(
         &mut self,
         cx: &Context,

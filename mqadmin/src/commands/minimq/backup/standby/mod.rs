@@ -1,9 +1,7 @@
-//! A *standby* is a folder at a second site with a growing *copy* of the log of one set, the *source*. The folder has
-//! the form of an unfinished restore, so no broker can open it.
+//! The `standby` commands. A standby's folder has the form of an unfinished restore, so no broker can open it.
 //!
-//! In a *round*, once a second, `follow` appends what is new in the source's log. `promote` fences the source, and
-//! finishes the restore. `drill` rehearses a promotion: it builds a separate store, and changes neither the standby nor
-//! the source.
+//! `follow` runs a round once a second. `promote` fences the source, and finishes the restore. `drill` rehearses a
+//! promotion: it builds a separate store, and changes neither the standby nor the source.
 
 mod round;
 mod state;
