@@ -126,8 +126,8 @@ impl Archiver {
     /// A queue's first archived offset according to the manifest.
     ///
     /// A queue that the manifest does not list may have been archived after the manifest was written. The result is
-    /// then the earliest possible start, which is the low watermark. But if the queue's archive cannot begin before its
-    /// local messages, the result is its first local offset.
+    /// then the earliest possible start, which is the low watermark. But if the manifest shows that none of the queue's
+    /// deleted messages was archived, the result is its first local offset.
     fn start_from_manifest(&self, topic: &str, queue_id: i32, manifest: &TopicManifest) -> i64 {
         let low_watermark = manifest.low_watermark.first_offset(queue_id);
         if let Some(offsets) = manifest.queues.get(&queue_id) {
@@ -148,8 +148,8 @@ impl Archiver {
             0 => log_start,
             end => end.min(log_start),
         };
-        // If the manifest covers that part of the log, none of those messages was archived, or the manifest would list
-        // the queue.
+        // If the manifest covers that part of the log, none of those messages was archived. Otherwise the manifest
+        // would list the queue.
         if manifest_end > 0 && deleted_below <= manifest_end {
             queue.min_offset()
         } else {
@@ -200,8 +200,8 @@ impl Archiver {
                 starts,
             )
             .await?;
-        // All messages in holes are new losses. `tally.skipped` may include the unlocated losses, which `entry.lost`
-        // already counts, so only the excess over those is new.
+        // All messages in holes are new losses. So are the offsets that readers skip without a recorded loss, except
+        // for the unlocated losses among them, which `entry.lost` already counts.
         let total = entry.lost + tally.in_holes + (tally.skipped - entry.unlocated_losses()).max(0);
         let edits = loss_edits(&tally.ranges, entry.skipped_to.max(tally.log_end), total);
         self.edit(topic, move |current| {

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_that_changed_together_are_told_alone_until_anything_else_changes() {
+    fn changed_topics_are_registered_incrementally_until_anything_else_changes() {
         let registration = Registration::default();
         let last = |count| {
             let topics = registration.recent.lock().last(count)?;

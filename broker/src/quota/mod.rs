@@ -82,8 +82,8 @@ impl Quotas {
                 .with_entry(name, |item| attribute.number_in(&item.extras.attributes))?,
             Owner::Account => tables.account_quotas.limit(name, attribute.key),
         };
-        // A limit of 0 or less counts as no quota. A slave can have such a value if its master has no journal, because
-        // it then copies the master's tables without validating them.
+        // A limit of 0 or less counts as no quota. A slave can have such a value if its master is RocketMQ or an early
+        // release without a journal, because it then copies the master's tables without validating them.
         limit.filter(|limit| *limit > 0)
     }
 

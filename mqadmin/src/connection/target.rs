@@ -25,7 +25,8 @@ pub(crate) struct Target {
 
 impl Target {
     /// The help text of `-b` for commands whose target is optional.
-    pub(crate) const BROKER_OR_ALL: &str = "The broker, name or host:port; all brokers without -b or -c";
+    pub(crate) const BROKER_OR_ALL: &str =
+        "The broker, name or host:port; all brokers without -b or -c";
     /// The help text of `-c` for commands that also address slaves.
     pub(crate) const WITH_SLAVES: &str = "All brokers of this cluster, with slaves";
 

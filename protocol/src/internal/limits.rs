@@ -6,8 +6,8 @@ use crate::{name, perm};
 
 /// The maximum number of queues of one topic at one broker, because many requests iterate over all of them.
 pub const MAX_QUEUES: i32 = 16_384;
-/// The maximum size of a group's settings as JSON. Without this limit, a request with a list of groups, which may be
-/// very large, could store a group that the broker cannot read back from its journal.
+/// The maximum size of a group's settings as JSON. A request that carries a list of groups may be very large. Without
+/// this limit, one group could fill it, and be too large for the broker to read back from its journal.
 const MAX_GROUP_LEN: usize = 32 * 1024;
 
 #[derive(Debug, thiserror::Error)]

@@ -471,8 +471,8 @@ fn ignore_unless_unauthorized(result: Result<()>) -> Result<()> {
 }
 
 pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Result<Outcome> {
-    // For a push consumer, the broadcast covers the masters that `send_heartbeat` does not reach.
-    call.broadcast_heartbeat(&heartbeat).await;
+    // `send_heartbeat` reaches only the masters of the topics that this proxy knows, and a push consumer may have more.
+    call.heartbeat_at_other_masters(&heartbeat).await;
     let data = call.heartbeat_data();
     let is_admitted = call.slot.as_ref().is_some_and(|slot| slot.is_admitted());
     if !is_admitted && data.consumer_data_set.is_empty() && data.producer_data_set.is_empty() {
@@ -494,8 +494,8 @@ pub(crate) async fn heartbeat(call: &Call, heartbeat: HeartbeatRequest) -> Resul
 }
 
 pub(crate) async fn terminate(call: &Call, termination: HeartbeatRequest) -> Result<Outcome> {
-    // For a consumer, the broadcast covers the masters that have none of its known topics.
-    call.broadcast_termination(&termination).await;
+    // A consumer may have topics that this proxy does not know, so unregister it at all other masters too.
+    call.unregister_at_other_masters(&termination).await;
     let masters = call.masters().await;
     let data = call.heartbeat_data();
     if masters.is_empty() {

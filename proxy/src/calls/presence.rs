@@ -3,7 +3,7 @@
 //!
 //! - Brokers keep a push consumer's in-flight messages invisible only while they know that the consumer is alive. The
 //!   regular heartbeat and unregistration go to the masters of the client's topics, but this proxy may know only some
-//!   of those topics. So `broadcast_heartbeat` and `broadcast_termination` notify all other masters.
+//!   of those topics. So `heartbeat_at_other_masters` and `unregister_at_other_masters` notify all other masters.
 //! - A transaction check can reach a producer only through the proxy that has the producer's stream. That proxy may
 //!   get none of the producer's heartbeats, so it sends them on the producer's behalf (`announce_stream`).
 
@@ -45,7 +45,7 @@ impl Call {
     }
 
     /// Tells the masters that do not get a push consumer's regular heartbeat that the consumer is alive.
-    pub(crate) async fn broadcast_heartbeat(&self, heartbeat: &HeartbeatRequest) {
+    pub(crate) async fn heartbeat_at_other_masters(&self, heartbeat: &HeartbeatRequest) {
         let member = &self.session.member;
         // A proxy that has the client's `Telemetry` stream knows all the client's topics from its settings, so the
         // regular heartbeat is enough.
@@ -86,7 +86,7 @@ impl Call {
     }
 
     /// Unregisters a terminating consumer at all masters except those of its known topics.
-    pub(crate) async fn broadcast_termination(&self, termination: &HeartbeatRequest) {
+    pub(crate) async fn unregister_at_other_masters(&self, termination: &HeartbeatRequest) {
         let Ok(group) = self.group(&termination.group) else {
             return;
         };

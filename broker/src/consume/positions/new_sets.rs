@@ -9,8 +9,8 @@
 //!
 //! 1. G starts here at the end of a queue. `record_late_start` writes this late start to the journal, with the sets
 //!    that have answered so far. A is not among them.
-//! 2. A returns, and names G as a reader. If A already had messages when G started here, `rewind_reader` moves G back
-//!    to the first message. For any other reader, the discovery task calls `adopt_reader`.
+//! 2. A returns, and names G as a reader. A message at A that is older than G's start proves that A existed then, so
+//!    `rewind_reader` moves G back to the first message. A reader without offsets here gets them from `adopt_reader`.
 //! 3. `confirm_starts` records in the topic's other late starts that A has answered. Those groups were not readers at
 //!    A, so they are not rewound if they read from A later.
 //!
@@ -53,8 +53,8 @@ pub(crate) struct NewSets {
     pub(crate) unannounced: Mutex<Vec<StartedGroup>>,
     /// The topics that were deleted since the task's last round. They may exist again.
     pub(crate) deleted_topics: Mutex<HashSet<String>>,
-    /// The number of the last registration whose topics the discovery task has processed. `None` if the task does not
-    /// run.
+    /// A registration with the name servers is numbered by the count of topic changes that it includes. This is the
+    /// last one whose topics the discovery task has processed. `None` if the task does not run.
     pub(crate) last_covered_registration: OrderedWatch<Option<u64>>,
     pub(crate) known_readers: Mutex<KnownReaders>,
     /// Why the last discovery round could not find the readers of some topics.

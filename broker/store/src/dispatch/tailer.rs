@@ -3,7 +3,7 @@
 //!
 //! The tailer looks up known damage in the `DamageList`, and reports new damage there. A damaged record that can still
 //! be identified is passed on as `DispatchRecord::damaged`, so that it keeps its queue offset. A range without such a
-//! record is skipped only if readers skip it too (`DamageList::contains`).
+//! record is skipped only if its `DamageState` makes readers skip it too, which is what `DamageList::contains` tests.
 
 use std::sync::Arc;
 
@@ -104,7 +104,7 @@ impl LogTailer {
                     continue;
                 }
                 Step::Record(record) => {
-                    // A record in a range that is listed as damaged is never served, even if it reads as intact now.
+                    // A record in a damaged range that readers skip is never served, even if it reads as intact now.
                     if self.damage.contains(PhysicalOffset(at)) {
                         visit(&DispatchRecord::damaged(&record))?;
                     } else {
@@ -125,7 +125,7 @@ impl LogTailer {
                             at,
                             size,
                             reason,
-                            "damaged record in the log: its number is kept, it is never served"
+                            "damaged record in the log: it keeps its queue offset, but is never served"
                         );
                     }
                     if let Some(record) = record {

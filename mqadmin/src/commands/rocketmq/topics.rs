@@ -563,8 +563,8 @@ async fn update_order_config(cx: &Context, args: &UpdateOrderConfArgs) -> Outcom
                     "another orderConf is stored. topic=[{topic}], orderConf=[{stored}]"
                 ))
                 .with_failures([format!(
-                    "{stored} was stored, because draining and retired sets take no messages, and only reordering \
-                     the stored list would move message keys to other queues"
+                    "{stored} was stored, because draining and retired sets take no messages, and a mere reordering \
+                     of the stored list would move keys to other queues"
                 )]),
             })
         }
