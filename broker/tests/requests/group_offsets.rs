@@ -1,9 +1,14 @@
 //! Where a group that pulls goes on: at its first start, after a seek, and after its queue has lost messages.
 
+use std::sync::Arc;
+
+use minimq_broker::Environment;
+use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::body::ResetOffsetBody;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::internal::BY_CONSUMER_FIELD;
 use minimq_protocol::{Command, Language};
+use minimq_store::io::SimulatedDisk;
 use minimq_test_servers::LocalCluster;
 use minimq_testkit::wait::until_async;
 
@@ -343,4 +348,36 @@ async fn an_offset_of_a_deleted_topic_is_not_believed_from_a_consumer_that_was_e
         (MOVED, 1)
     );
     assert_eq!(offsets(&broker).await[0], 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_during_the_deletion_of_its_topic_skips_nothing_of_the_next_topic() {
+    let disk = SimulatedDisk::new();
+    let mut environment = Environment::default();
+    environment.disk = Arc::new(disk.clone());
+    let broker = Harness::start_as(environment, TemporaryFolder::new().unwrap(), &[]).await;
+    broker.create_topic("T", QUEUES).await;
+    send(&broker, 3).await;
+    let mut consumer = member(&broker).await;
+    pull(&mut consumer, 0, Some(0)).await;
+
+    // The deletion removes the group's offsets, and then waits for the disk.
+    disk.hold_syncs(true);
+    let mut operator = broker.connect().await;
+    let deletion = operator.write(&delete_topic("T")).await;
+    until_async("the offsets are removed", async || {
+        broker.broker.offsets.get("G", "T", 0).is_none()
+    })
+    .await;
+    let mut periodic_commit =
+        about(request::UPDATE_CONSUMER_OFFSET, 0).with_ext("commitOffset", "3");
+    // The broker answers this commit, but treats it as one-way, so it does not wait for the deletion.
+    periodic_commit.language = Language::Go;
+    ok(&consumer.call(&periodic_commit).await);
+    disk.hold_syncs(false);
+    ok(&operator.answer(deletion).await);
+
+    broker.create_topic("T", QUEUES).await;
+    send(&broker, 5).await;
+    assert_eq!(pull(&mut consumer, 3, Some(3)).await, (MOVED, 0));
 }

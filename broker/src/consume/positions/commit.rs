@@ -7,7 +7,7 @@
 use minimq_protocol::header::{CloneGroupOffsetRequest, UpdateConsumerOffsetRequest};
 use minimq_protocol::name;
 
-use super::{CommitKind, ConnectionReads, GroupQueue};
+use super::{CommitKind, ConnectionReads, GroupQueue, History};
 use crate::base::Refusal;
 use crate::log::PendingChange;
 use crate::log::journal::{StoreLog, Writer};
@@ -34,6 +34,7 @@ impl Positions {
             // A broker that cannot store commits must refuse this one, even if `judge_commit` would ignore its offset.
             drop(self.log.writer()?);
         }
+        let judged_in = self.history_of(topic);
         let Some(offset) = self.judge_commit(reads, queue, header.commit_offset, kind) else {
             return Ok(PendingChange::NONE);
         };
@@ -45,12 +46,17 @@ impl Positions {
             if self.config.get().is_slave() {
                 self.commit_on_slave(group, topic, queue_id, offset);
             } else {
-                self.commit_offset(group, topic, queue_id, offset)?;
+                self.commit_offset(queue, offset, judged_in)?;
             }
             return Ok(PendingChange::NONE);
         }
         let durability = self.log.capture_durability();
         let mut writer = self.log.writer()?;
+        // A deletion that has overtaken the commit would have removed its offset. None is running, since it would hold
+        // the writer.
+        if self.history_of(topic).is_recreated_since(judged_in) {
+            return Ok(PendingChange::NONE);
+        }
         let write = |writer: &mut _| self.write_offset(writer, (group, topic, queue_id), offset);
         if is_by_operator {
             self.jump(
@@ -118,23 +124,25 @@ impl Positions {
     }
 
     /// Makes a buffered commit. The group, topic and queue need not exist: tools set offsets before a group's first
-    /// start.
+    /// start. `judged_in` is the topic's history before the offset was judged.
     ///
     /// # Errors
     /// The offset would be a new entry, and either the table is full or the group, topic or queue is invalid.
     pub(crate) fn commit_offset(
         &self,
-        group: &str,
-        topic: &str,
-        queue_id: i32,
+        queue: GroupQueue<'_>,
         offset: i64,
+        judged_in: History,
     ) -> Result<(), Refusal> {
+        let (group, topic, queue_id) = (queue.group, queue.topic, queue.queue_id);
         let had_offset = self.offsets.update(group, topic, queue_id, offset);
-        if !had_offset {
-            self.check_commit(group, topic, queue_id)?;
-            self.ignore_already_deleted(GroupQueue::new(group, topic, queue_id), offset);
-            self.offsets.commit(group, topic, queue_id, offset);
+        // Update first: a deletion that is yet to remove the offset removes the updated one too.
+        if had_offset || self.is_deleted_since(queue, judged_in) {
+            return Ok(());
         }
+        self.check_commit(group, topic, queue_id)?;
+        self.ignore_already_deleted(queue, offset);
+        self.offsets.commit(group, topic, queue_id, offset);
         Ok(())
     }
 
@@ -229,8 +237,9 @@ impl Positions {
         for (group, topic, queues) in slave_commits.iter() {
             for (&queue_id, &offset) in queues {
                 if self.offsets.get(group, topic, queue_id) < Some(offset) {
+                    let queue = GroupQueue::new(group, topic, queue_id);
                     // `check_commit` has logged the error.
-                    let _ = self.commit_offset(group, topic, queue_id, offset);
+                    let _ = self.commit_offset(queue, offset, self.history_of(topic));
                 }
             }
         }

@@ -235,6 +235,20 @@ impl Positions {
             && self.membership(reads, queue).is_none()
     }
 
+    /// Whether the queue's topic is being deleted, or was deleted after `history` was read. A commit that such a
+    /// deletion has overtaken must be dropped, or the group would skip messages of the next topic with this name.
+    pub(super) fn is_deleted_since(&self, queue: GroupQueue<'_>, history: History) -> bool {
+        // A deletion removes the topic and its offsets, waits for a sync, changes the history, and deletes the queues.
+        // So look at the queues before the history, or the last two steps could fall between the two checks.
+        let is_being_deleted = !self.topics.contains(queue.topic)
+            && self
+                .store
+                .queues()
+                .get(queue.topic, queue.queue_id)
+                .is_some();
+        is_being_deleted || self.history_of(queue.topic).is_recreated_since(history)
+    }
+
     /// Returns `None` if the offset is believed to belong to `history`, the queue's current history.
     fn distrust(
         &self,

@@ -50,9 +50,14 @@ impl Pulls {
         // An offset may be outdated, for example after a fork of the log, so `judge_commit` and `judge_pull` decide
         // whether to believe it. Judge the commit first: `judge_pull` may mark the connection as up to date in this
         // queue, and an outdated commit would then be believed.
+        let commit_queue = GroupQueue::new(group, topic, queue_id);
         let offset_to_commit = (pull.commits && !config.is_slave()).then(|| {
-            let queue = GroupQueue::new(group, topic, queue_id);
-            positions.judge_commit(reads, queue, header.commit_offset, CommitKind::Unconfirmed)
+            positions.judge_commit(
+                reads,
+                commit_queue,
+                header.commit_offset,
+                CommitKind::Unconfirmed,
+            )
         });
         let queue = GroupQueue::new(plan.consumer_group(), topic, queue_id);
         match positions.judge_pull(reads, queue, pull) {
@@ -62,7 +67,7 @@ impl Pulls {
         }
         if let Some(offset) = offset_to_commit.flatten() {
             // Ignore a refusal: a full offset table must not keep the group from reading.
-            let _ = positions.commit_offset(group, topic, queue_id, offset);
+            let _ = positions.commit_offset(commit_queue, offset, plan.history);
         }
         Ok(plan)
     }
