@@ -317,10 +317,15 @@ impl RemainsCounter<'_> {
     /// The Unix time at which retention expires the message at `offset`. For an archived message this is an estimate.
     fn expiry_ms(&self, topic: &str, queue_id: i32, offset: i64) -> Option<i64> {
         let broker = self.broker;
-        let stored_ms =
+        let is_dispatched = offset < broker.store.reader().max_offset(topic, queue_id).get();
+        // A message that is not in its queue yet cannot be looked up, but it was stored only a moment ago.
+        let stored_ms = if is_dispatched {
             broker
                 .archive_reads
-                .estimated_store_time(&broker.store, topic, queue_id, offset)?;
+                .estimated_store_time(&broker.store, topic, queue_id, offset)?
+        } else {
+            broker.clock.now_ms()
+        };
         let hours = broker
             .log
             .tables()
