@@ -180,11 +180,12 @@ impl<L: JournalLog> Journal<L> {
                     }
                 }
                 (RecordKind::SnapshotPart, TableSource::Log) => {
-                    // The tables are up to date, so they need nothing from a snapshot. Apply only the queue ends, which
-                    // go to the store.
-                    let is_queue_ends =
-                        |change: &Change| matches!(change, Change::QueueEnds { .. });
-                    for change in changes.into_iter().filter(is_queue_ends) {
+                    // The tables are up to date, except for what a master writes only in snapshots: the forks, and the
+                    // queue ends, which go to the store.
+                    let is_only_in_snapshots = |change: &Change| {
+                        matches!(change, Change::Fork(_) | Change::QueueEnds { .. })
+                    };
+                    for change in changes.into_iter().filter(is_only_in_snapshots) {
                         self.apply(&self.tables, state, change, &record_range)?;
                     }
                 }

@@ -6,7 +6,7 @@ use minimq_protocol::body::{
 };
 use proptest::prelude::*;
 
-use crate::state::{Change, PendingRun, QUEUE_ENDS_GROUP, Step, module_changes};
+use crate::state::{Change, Fork, PendingRun, QUEUE_ENDS_GROUP, Step, module_changes};
 
 use super::memory::{Content, MemoryLog, MemoryLogState};
 use super::*;
@@ -102,6 +102,22 @@ fn every_change_is_read_as_it_was_written_and_its_bytes_stay_the_same() {
         "stores of released versions have these bytes"
     );
     assert_eq!(decode_changes(&bytes[..bytes.len() - 1]), None);
+}
+
+#[test]
+fn a_slave_that_is_up_to_date_learns_of_a_fork_from_the_next_snapshot() {
+    let (log, master) = master();
+    master.writer().unwrap().write([topic("T")]).unwrap();
+    let slave = log.open_journal();
+    slave.catch_up().unwrap();
+    let fork = Fork {
+        log_offset: 7,
+        at_ms: 5,
+    };
+    master.tables.forks.add(fork);
+    master.writer().unwrap().snapshot().unwrap();
+    slave.catch_up().unwrap();
+    assert_eq!(slave.tables.forks.all(), [fork]);
 }
 
 #[test]
