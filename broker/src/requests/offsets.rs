@@ -125,7 +125,6 @@ pub(crate) fn min_offset(
     let header: GetMinOffsetRequest<'_> = request.header()?;
     let reader = cx.broker.store.reader();
     let offset = reader.min_offset(header.topic, header.queue_id).get();
-    record_lookup(cx, (header.topic, header.queue_id), Lookup::Start);
     cx.ok_with(request.id(), &GetMinOffsetResponse { offset });
     Ok(())
 }

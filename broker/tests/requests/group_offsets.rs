@@ -310,6 +310,24 @@ async fn an_offset_from_before_a_restore_leads_to_the_restored_end_also_after_a_
     assert_eq!(offsets(&broker).await[0], 6);
 }
 
+/// Our client asks for the start of queue 0 to learn whether a broker still answers.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn asking_for_the_start_of_a_queue_does_not_make_an_offset_from_before_a_restore_believed() {
+    let original = with_old_topic(Harness::start(&[]).await).await;
+    commit(&mut original.connect().await, 2).await;
+    let broker = backup(&original).await;
+    send(&broker, 5).await;
+    let start_of_queue = about(request::GET_MIN_OFFSET, 0);
+
+    let mut wire = member(&broker).await;
+    ok(&wire.call(&start_of_queue).await);
+    assert_eq!(pull(&mut wire, 6, Some(6)).await, (MOVED, 3));
+
+    let mut wire = broker.connect().await;
+    let start = number(&wire.call(&start_of_queue).await, "offset");
+    assert_eq!(wire.pull(&Pull::new("T", 0, start)).await.messages.len(), 7);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_consumer_whose_first_request_after_a_restore_is_a_commit_is_not_taken_for_an_operator() {
     let original = with_old_topic(Harness::start(&[]).await).await;

@@ -26,8 +26,8 @@ pub(super) struct QueueRead {
     pub(super) has_unrecorded_arrival: bool,
 }
 
-/// A client's requests for a queue's start, its end, or the offset at a time. These requests name no group, so they are
-/// kept apart from `QueueRead`.
+/// A client's requests for a queue's end, or for the offset at a time. These requests name no group, so they are kept
+/// apart from `QueueRead`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Lookups {
     /// The queue's history at the time of the answers.

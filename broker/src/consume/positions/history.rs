@@ -258,8 +258,8 @@ impl Positions {
         pull: PullOffset,
     ) -> Option<Distrust> {
         let last_known = reads.read(queue).history;
-        // Before its first pull, a client may look up the queue's start, its end or a time. Its offset then belongs to
-        // the history at the time of that lookup.
+        // Before its first pull, a client may look up the queue's end or a time. Its offset then belongs to the history
+        // at the time of that lookup.
         let looked_up = || Some(reads.lookups(queue.topic, queue.queue_id)?.history);
         if pull.offset <= 0
             || !history.has_forked_since(last_known.or_else(looked_up).unwrap_or_default())

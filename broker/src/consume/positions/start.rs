@@ -16,10 +16,10 @@ use crate::state::{MAX_QUEUES, QueueOffsets, offset_changes};
 use super::connection::ConnectionReads;
 use super::{GroupQueue, Positions};
 
+/// A request for a queue's start is no lookup. That offset is believed anyway, and clients also send the request as a
+/// liveness probe, which says nothing about the offset that they hold.
 #[derive(Clone, Copy)]
 pub(crate) enum Lookup {
-    /// The client has asked for the queue's minimum offset.
-    Start,
     /// The client has asked for the queue's end, and got this offset.
     End(i64),
     /// The client has searched for this time, in milliseconds.
@@ -36,7 +36,6 @@ impl Positions {
         let lookups = reads.lookups_mut(topic, queue_id);
         lookups.history = self.history_of(topic);
         match lookup {
-            Lookup::Start => {}
             Lookup::End(end) => lookups.end = Some(end),
             Lookup::Time(time_ms) => lookups.time_ms = Some(time_ms),
         }
