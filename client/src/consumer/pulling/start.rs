@@ -168,7 +168,17 @@ impl StartOffsets {
         {
             return;
         }
-        let results = join_all(fallbacks.keys().map(|queue| self.commit_end_offset(queue))).await;
+        // Choose in all queues before the first commit. Otherwise `is_at_added_broker` could take this consumer's own
+        // commits for the offsets of an older group, and start the other brokers' queues at their beginning.
+        let starts = join_all(fallbacks.keys().map(|queue| self.choose_if_new(queue))).await;
+        let commits = fallbacks
+            .keys()
+            .zip(starts)
+            .map(async |(queue, start)| match start? {
+                Some(start) => self.commit_if_new(queue, start).await,
+                None => Ok(()),
+            });
+        let results = join_all(commits).await;
         if let Some(error) = results.into_iter().find_map(Result::err) {
             tracing::debug!(topic, %error, "the start is stored only when the queues are taken");
         }
@@ -184,12 +194,16 @@ impl StartOffsets {
             .collect()
     }
 
-    async fn commit_end_offset(&self, queue: &MessageQueue) -> Result<()> {
-        if self.store.read(queue).await?.is_some() {
-            return Ok(());
+    /// `None` if the group has an offset in the queue.
+    async fn choose_if_new(&self, queue: &MessageQueue) -> Result<Option<StartOffset>> {
+        match self.store.read(queue).await? {
+            Some(_) => Ok(None),
+            None => self.choose(queue, None).await.map(Some),
         }
-        let start = self.choose(queue, None).await?;
-        // `choose` may take several requests. Another member may have stored an offset meanwhile, so read again.
+    }
+
+    async fn commit_if_new(&self, queue: &MessageQueue, start: StartOffset) -> Result<()> {
+        // Another member may have stored an offset since `start` was chosen, so read again.
         if self.store.read(queue).await?.is_none() {
             self.store
                 .write(queue, start.offset(), CommitKind::Confirmed)
