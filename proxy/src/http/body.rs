@@ -22,7 +22,7 @@ pub(super) fn announced_len(body: &Incoming) -> usize {
 /// Reads the whole body. Memory is charged as the bytes arrive, not in advance for the announced length.
 pub(super) async fn read(
     context: &Context,
-    mut body: Incoming,
+    body: &mut Incoming,
     max_len: usize,
 ) -> Result<(Bytes, RequestCharge)> {
     let too_large = || {
@@ -33,7 +33,7 @@ pub(super) async fn read(
         Error::new(ErrorName::TooLarge, message)
     };
     // Refuse before the first read, at which hyper would answer `Expect: 100-continue` by asking for the body.
-    if announced_len(&body) > max_len {
+    if announced_len(body) > max_len {
         return Err(too_large());
     }
     let reading = async {

@@ -39,7 +39,7 @@ impl Answer {
 pub(crate) async fn handle_request(
     connection: &ConnectionContext,
     peer: Peer,
-    request: Request<Incoming>,
+    request: Request<&mut Incoming>,
 ) -> Answer {
     let forbidden = |message| Answer::before_routing(Error::new(ErrorName::Forbidden, message));
     if !connection.context.config.grpc.http_enable {
@@ -85,7 +85,7 @@ async fn run(
     connection: &ConnectionContext,
     peer: Peer,
     route: &Route,
-    request: Request<Incoming>,
+    request: Request<&mut Incoming>,
 ) -> Result<Vec<u8>> {
     let (head, body) = request.into_parts();
     if head.method != Method::POST {

@@ -96,7 +96,7 @@ pub(super) async fn receive(
     call: &Call,
     route: &Route,
     mut query: Query,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<Vec<u8>> {
     let timings = &call.context.timings;
     let longest_wait_ms = timings.max_receive_wait.as_millis() as i64;

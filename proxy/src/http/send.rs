@@ -109,7 +109,7 @@ fn invalid(reason: impl Into<String>) -> Refusal {
 }
 
 impl Sending<'_> {
-    pub(super) async fn send_one(&self, mut query: Query, body: Incoming) -> Result<Vec<u8>> {
+    pub(super) async fn send_one(&self, mut query: Query, body: &mut Incoming) -> Result<Vec<u8>> {
         let system = SystemProperties {
             tag: query.text("tags")?,
             keys: query.all("key")?,
@@ -134,7 +134,7 @@ impl Sending<'_> {
         Ok(to_json(&results(&sent)[0]))
     }
 
-    pub(super) async fn send_batch(&self, query: Query, body: Incoming) -> Result<Vec<u8>> {
+    pub(super) async fn send_batch(&self, query: Query, body: &mut Incoming) -> Result<Vec<u8>> {
         query.finish()?;
         if let Some(name) = self.headers.keys().find(|name| {
             name.as_str() == IDEMPOTENCY_KEY || name.as_str().starts_with(CLOUD_EVENTS)
@@ -164,12 +164,12 @@ impl Sending<'_> {
     /// `max_len` computes the request's size limit from the size limit of a message's body.
     async fn read_body(
         &self,
-        body: Incoming,
+        body: &mut Incoming,
         max_len: impl Fn(usize) -> usize,
     ) -> Result<(Bytes, RequestCharge)> {
         let context = &self.call.context;
         // Before refusing an oversized send, ask the brokers whether they have raised their limit.
-        if body::announced_len(&body) > max_len(context.body_limit.get()) {
+        if body::announced_len(body) > max_len(context.body_limit.get()) {
             Box::pin(self.call.refresh_body_limit()).await;
         }
         body::read(context, body, max_len(context.body_limit.get())).await

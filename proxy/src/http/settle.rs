@@ -49,7 +49,7 @@ pub(super) async fn settle(
     call: &Call,
     route: &Route,
     settlement: Settlement,
-    body: Incoming,
+    body: &mut Incoming,
 ) -> Result<Vec<u8>> {
     let (json, mut charge) = body::read(&call.context, body, MAX_REQUEST_BYTES).await?;
     let Receipts { receipts } =

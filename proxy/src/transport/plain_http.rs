@@ -5,13 +5,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http::{Request, Response, StatusCode};
-use http_body_util::Full;
+use http::{Request, Response, StatusCode, Version};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
+use tokio::time::{Instant, timeout_at};
 
 use crate::http::dispatch::{Answer, handle_request};
 use crate::http::error::{Error, ErrorName};
 use crate::transport::connection::Connection;
+
+/// Twice the default `maxMessageSize`, so that a message that is somewhat too large still gets its refusal.
+const MAX_DISCARDED_BYTES: usize = 8 << 20;
 
 pub(super) fn answer(
     connection: Arc<Connection>,
@@ -20,6 +24,10 @@ pub(super) fn answer(
     Box::pin(async move {
         // Only POST requests reach a broker, so only their success shows that the client has a permission.
         let is_post = request.method() == http::Method::POST;
+        let is_http2 = request.version() == Version::HTTP_2;
+        let read_deadline = Instant::now() + connection.proxy.context.timings.request_read_timeout;
+        let (head, mut body) = request.into_parts();
+        let request = Request::from_parts(head, &mut body);
         let answer = match connection.open_call() {
             Ok(_call) => handle_request(&connection.shared, connection.peer, request).await,
             Err(reason) => Answer::before_routing(Error::new(ErrorName::TooManyRequests, reason)),
@@ -32,10 +40,20 @@ pub(super) fn answer(
             }
             _ => {}
         }
+        // In HTTP/2, an answer that precedes the end of its request also resets the stream. curl 7.88 then reports a
+        // stream error in place of the refusal, so wait for that end.
+        if is_http2 {
+            _ = timeout_at(read_deadline, discard_rest(body)).await;
+        }
         let responses = &connection.shared.responses;
         let response = count(&connection, answer);
         Ok(response.map(|json| Full::new(responses.charge_until_dropped(json))))
     })
+}
+
+async fn discard_rest(body: Incoming) {
+    let mut body = Limited::new(body, MAX_DISCARDED_BYTES);
+    while let Some(Ok(_)) = body.frame().await {}
 }
 
 /// Counts the answer in the metrics.
