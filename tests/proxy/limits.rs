@@ -61,6 +61,25 @@ async fn connections_clients_and_streams_are_limited() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_refused_http_request_counts_as_open_until_its_body_ends() {
+    const LIMIT: &str = "grpcMaxConcurrentCallsPerConnection";
+    let (_lab, sdk) = start(cluster().set(LIMIT, "3")).await;
+    let mut stalled_uploads = Vec::new();
+    WAIT.until_async("the limit", async || {
+        stalled_uploads.push(sdk.open_path("/v1/elsewhere").await);
+        is_exhausted(refusal(&sdk).await, LIMIT)
+    })
+    .await;
+
+    for upload in &mut stalled_uploads {
+        upload.write(&[], true);
+        upload.answered().await;
+    }
+    WAIT.until_async("a free stream", async || refusal(&sdk).await.0 == "0")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn waiting_receives_and_bytes_are_limited() {
     let (_lab, sdk) = start(
         cluster()

@@ -28,9 +28,13 @@ pub(super) fn answer(
         let read_deadline = Instant::now() + connection.proxy.context.timings.request_read_timeout;
         let (head, mut body) = request.into_parts();
         let request = Request::from_parts(head, &mut body);
-        let answer = match connection.open_call() {
-            Ok(_call) => handle_request(&connection.shared, connection.peer, request).await,
-            Err(reason) => Answer::before_routing(Error::new(ErrorName::TooManyRequests, reason)),
+        // The call stays open until its body is discarded, so that a stalled upload counts towards the limits.
+        let call = connection.open_call();
+        let answer = match &call {
+            Ok(_) => handle_request(&connection.shared, connection.peer, request).await,
+            Err(reason) => {
+                Answer::before_routing(Error::new(ErrorName::TooManyRequests, reason.clone()))
+            }
         };
         match answer.response.status() {
             StatusCode::OK if is_post => connection.admit_http(),
