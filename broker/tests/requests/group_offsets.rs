@@ -328,6 +328,32 @@ async fn asking_for_the_start_of_a_queue_does_not_make_an_offset_from_before_a_r
     assert_eq!(wire.pull(&Pull::new("T", 0, start)).await.messages.len(), 7);
 }
 
+/// An application may ask for a queue's end to show its lag, on the connection that its push consumer uses.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn asking_for_the_end_of_a_queue_does_not_make_a_commit_from_before_a_restore_believed() {
+    let original = with_old_topic(Harness::start(&[]).await).await;
+    commit(&mut original.connect().await, 2).await;
+    let broker = backup(&original).await;
+    send(&broker, 5).await;
+    let member_that_asked = async || {
+        let mut wire = member(&broker).await;
+        let end = wire.call(&about(request::GET_MAX_OFFSET, 0)).await;
+        assert_eq!(number(&end, "offset"), 8);
+        wire
+    };
+
+    let mut pusher = member_that_asked().await;
+    assert_eq!(pull(&mut pusher, 6, Some(6)).await, (MOVED, 3));
+    assert_eq!(offsets(&broker).await[0], 3);
+
+    // A seek of Java's polling consumer, which first checks its target against the end.
+    let mut poller = member_that_asked().await;
+    assert_eq!(poller.pull(&Pull::new("T", 0, 6)).await.messages.len(), 2);
+
+    commit(&mut member_that_asked().await, 8).await;
+    assert_eq!(offsets(&broker).await[0], 8);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_consumer_whose_first_request_after_a_restore_is_a_commit_is_not_taken_for_an_operator() {
     let original = with_old_topic(Harness::start(&[]).await).await;
@@ -368,34 +394,72 @@ async fn an_offset_of_a_deleted_topic_is_not_believed_from_a_consumer_that_was_e
     assert_eq!(offsets(&broker).await[0], 1);
 }
 
+/// A broker that has removed the offsets of T, and waits for `disk` before it deletes T's queues.
+struct HeldDeletion {
+    broker: Harness,
+    disk: SimulatedDisk,
+    /// Has read the three messages of queue 0.
+    consumer: Wire,
+    operator: Wire,
+    opaque: i32,
+}
+
+impl HeldDeletion {
+    async fn begin() -> Self {
+        let disk = SimulatedDisk::new();
+        let mut environment = Environment::default();
+        environment.disk = Arc::new(disk.clone());
+        let broker = Harness::start_as(environment, TemporaryFolder::new().unwrap(), &[]).await;
+        broker.create_topic("T", QUEUES).await;
+        send(&broker, 3).await;
+        let mut consumer = member(&broker).await;
+        pull(&mut consumer, 0, Some(0)).await;
+
+        disk.hold_syncs(true);
+        let mut operator = broker.connect().await;
+        let opaque = operator.write(&delete_topic("T")).await;
+        until_async("the offsets are removed", async || {
+            broker.broker.offsets.get("G", "T", 0).is_none()
+        })
+        .await;
+        Self {
+            broker,
+            disk,
+            consumer,
+            operator,
+            opaque,
+        }
+    }
+
+    async fn finish(&mut self) {
+        self.disk.hold_syncs(false);
+        ok(&self.operator.answer(self.opaque).await);
+    }
+
+    async fn assert_next_topic_is_read_from_its_start(mut self) {
+        self.broker.create_topic("T", QUEUES).await;
+        send(&self.broker, 5).await;
+        assert_eq!(pull(&mut self.consumer, 3, Some(3)).await, (MOVED, 0));
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_during_the_deletion_of_its_topic_skips_nothing_of_the_next_topic() {
-    let disk = SimulatedDisk::new();
-    let mut environment = Environment::default();
-    environment.disk = Arc::new(disk.clone());
-    let broker = Harness::start_as(environment, TemporaryFolder::new().unwrap(), &[]).await;
-    broker.create_topic("T", QUEUES).await;
-    send(&broker, 3).await;
-    let mut consumer = member(&broker).await;
-    pull(&mut consumer, 0, Some(0)).await;
-
-    // The deletion removes the group's offsets, and then waits for the disk.
-    disk.hold_syncs(true);
-    let mut operator = broker.connect().await;
-    let deletion = operator.write(&delete_topic("T")).await;
-    until_async("the offsets are removed", async || {
-        broker.broker.offsets.get("G", "T", 0).is_none()
-    })
-    .await;
-    let mut periodic_commit =
-        about(request::UPDATE_CONSUMER_OFFSET, 0).with_ext("commitOffset", "3");
+    let mut deletion = HeldDeletion::begin().await;
+    let mut commit = about(request::UPDATE_CONSUMER_OFFSET, 0).with_ext("commitOffset", "3");
     // The broker answers this commit, but treats it as one-way, so it does not wait for the deletion.
-    periodic_commit.language = Language::Go;
-    ok(&consumer.call(&periodic_commit).await);
-    disk.hold_syncs(false);
-    ok(&operator.answer(deletion).await);
+    commit.language = Language::Go;
+    ok(&deletion.consumer.call(&commit).await);
+    deletion.finish().await;
+    deletion.assert_next_topic_is_read_from_its_start().await;
+}
 
-    broker.create_topic("T", QUEUES).await;
-    send(&broker, 5).await;
-    assert_eq!(pull(&mut consumer, 3, Some(3)).await, (MOVED, 0));
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_confirmed_commit_that_waits_for_the_deletion_skips_nothing_of_the_next_topic() {
+    let mut deletion = HeldDeletion::begin().await;
+    let commit = about(request::UPDATE_CONSUMER_OFFSET, 0).with_ext("commitOffset", "3");
+    let opaque = deletion.consumer.write(&commit).await;
+    deletion.finish().await;
+    ok(&deletion.consumer.answer(opaque).await);
+    deletion.assert_next_topic_is_read_from_its_start().await;
 }

@@ -35,7 +35,8 @@ impl Positions {
             drop(self.log.writer()?);
         }
         let judged_in = self.history_of(topic);
-        let Some(offset) = self.judge_commit(reads, queue, header.commit_offset, kind) else {
+        let Some(offset) = self.judge_commit(reads, queue, judged_in, header.commit_offset, kind)
+        else {
             return Ok(PendingChange::NONE);
         };
         let is_by_operator = self.is_by_operator(reads, queue, kind);
@@ -124,7 +125,7 @@ impl Positions {
     }
 
     /// Makes a buffered commit. The group, topic and queue need not exist: tools set offsets before a group's first
-    /// start. `judged_in` is the topic's history before the offset was judged.
+    /// start. `judged_in` is the history that `judge_commit` was given.
     ///
     /// # Errors
     /// The offset would be a new entry, and either the table is full or the group, topic or queue is invalid.

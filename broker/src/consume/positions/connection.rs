@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
 use super::GroupQueue;
-use super::history::{History, Jump};
+use super::history::{History, Jump, PullOffset};
 
 /// If a connection uses more queues than this, its state is cleared, and it is then treated like a new connection.
 const MAX_QUEUES_REMEMBERED: usize = 1 << 16;
@@ -36,6 +36,18 @@ pub(super) struct Lookups {
     pub(super) end: Option<i64>,
     /// The time for which the client has last searched the queue.
     pub(super) time_ms: Option<i64>,
+}
+
+impl Lookups {
+    /// The history to which a connection's first offset belongs, or `None` if these lookups do not explain the offset.
+    ///
+    /// A lookup of the end explains any pull without a commit, because Java's polling consumer looks up the end before
+    /// each seek. With a commit, it explains only the end itself: an application may ask for the end to show its lag,
+    /// while its push consumer still holds an old offset.
+    pub(super) fn history_of(self, pull: PullOffset) -> Option<History> {
+        let is_chosen = !pull.commits || self.end == Some(pull.offset) || self.time_ms.is_some();
+        is_chosen.then_some(self.history)
+    }
 }
 
 /// The maps are keyed by hashes instead of names, so that a pull allocates nothing.

@@ -193,11 +193,13 @@ impl Positions {
         redirect
     }
 
-    /// Returns the offset to store for a commit, or `None` if the stored one stays.
+    /// Returns the offset to store for a commit, or `None` if the stored one stays. A deletion of the topic can
+    /// overtake the commit, so the caller must check `history` again when it stores the offset.
     pub(crate) fn judge_commit(
         &self,
         reads: &ConnectionReads,
         queue: GroupQueue<'_>,
+        history: History,
         offset: i64,
         kind: CommitKind,
     ) -> Option<i64> {
@@ -219,7 +221,7 @@ impl Positions {
             commits: true,
             may_wait: false,
         };
-        let distrust = self.distrust(reads, queue, self.history_of(queue.topic), as_pull);
+        let distrust = self.distrust(reads, queue, history, as_pull);
         Some(distrust.map_or(offset, |distrust| distrust.resume_at))
     }
 
@@ -258,9 +260,7 @@ impl Positions {
         pull: PullOffset,
     ) -> Option<Distrust> {
         let last_known = reads.read(queue).history;
-        // Before its first pull, a client may look up the queue's end or a time. Its offset then belongs to the history
-        // at the time of that lookup.
-        let looked_up = || Some(reads.lookups(queue.topic, queue.queue_id)?.history);
+        let looked_up = || reads.lookups(queue.topic, queue.queue_id)?.history_of(pull);
         if pull.offset <= 0
             || !history.has_forked_since(last_known.or_else(looked_up).unwrap_or_default())
         {

@@ -55,6 +55,7 @@ impl Pulls {
             positions.judge_commit(
                 reads,
                 commit_queue,
+                plan.history,
                 header.commit_offset,
                 CommitKind::Unconfirmed,
             )
