@@ -2,6 +2,8 @@
 //! written and synced as `NAME.tmp`, the old file is hard-linked as `NAME.bak`, then a rename puts the new file in
 //! place. `NAME` exists at every moment, and readers fall back to `NAME.bak`.
 //!
+//! If a path is a symbolic link, `NAME` is its target, and the link stays.
+//!
 //! A file that is bind-mounted by itself, as configuration files in containers are, cannot be renamed over. It is
 //! overwritten in place.
 
@@ -17,6 +19,9 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 
 use crate::user_text;
+
+/// Linux follows at most this many symbolic links in a path.
+const MAX_LINKS: usize = 40;
 
 /// Why a state file could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -70,8 +75,7 @@ pub fn backup_path(path: &Path) -> PathBuf {
 }
 
 /// Replaces the content of `path` and keeps the old content as `NAME.bak`. Creates missing folders. When this returns,
-/// the content is on disk. A new file gets mode 0644 less the umask, and an existing file keeps its mode. If `path` is
-/// a symbolic link, its target is replaced.
+/// the content is on disk. A new file gets mode 0644 less the umask, and an existing file keeps its mode.
 ///
 /// # Errors
 /// [`AtomicFileError::Io`]. The old content is then still in place, unless the failed step was syncing the folder or
@@ -99,6 +103,7 @@ pub fn read_with_fallback<V, E: fmt::Display>(
     path: &Path,
     parse: impl FnMut(&[u8]) -> Result<V, E>,
 ) -> Result<Option<Read<V>>, AtomicFileError> {
+    let path = &follow_links(path)?;
     let (read, is_main_damaged) = read_main_or_backup(path, parse)?;
     if is_main_damaged {
         rename(path, &with_suffix(path, ".broken"))?;
@@ -114,7 +119,21 @@ pub fn check<V, E: fmt::Display>(
     path: &Path,
     parse: impl FnMut(&[u8]) -> Result<V, E>,
 ) -> Result<(), AtomicFileError> {
-    read_main_or_backup(path, parse).map(drop)
+    read_main_or_backup(&follow_links(path)?, parse).map(drop)
+}
+
+/// Unlike `fs::canonicalize`, also follows a link whose target is missing, as it is after a move to `NAME.broken`.
+fn follow_links(path: &Path) -> Result<PathBuf, AtomicFileError> {
+    let mut followed = path.to_path_buf();
+    for _ in 0..=MAX_LINKS {
+        match fs::read_link(&followed) {
+            // A relative target starts at the link's folder.
+            Ok(target) => followed = followed.parent().unwrap_or(Path::new("")).join(target),
+            Err(_) => return Ok(followed),
+        }
+    }
+    let circle = io::Error::other("its symbolic links form a circle");
+    Err(io_error("resolve", path)(circle))
 }
 
 /// Returns the content, and whether `path` is damaged and must be moved away.
@@ -159,18 +178,16 @@ fn read_main_or_backup<V, E: fmt::Display>(
 
 /// `new_mode` applies only if the file does not exist yet.
 fn write(path: &Path, content: &[u8], new_mode: u32) -> Result<(), AtomicFileError> {
-    let target = match fs::symlink_metadata(path) {
-        Ok(meta) if meta.is_symlink() => {
-            fs::canonicalize(path).map_err(io_error("resolve", path))?
-        }
-        _ => path.to_path_buf(),
-    };
+    let target = follow_links(path)?;
     let folder = match target.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
         _ => Path::new("."),
     };
-    crate::private_folder::create_private_folder(folder)
-        .map_err(io_error("create the folder", folder))?;
+    // If the folder behind a link is missing, its disk may not be mounted, so the write must fail.
+    if !path.is_symlink() {
+        crate::private_folder::create_private_folder(folder)
+            .map_err(io_error("create the folder", folder))?;
+    }
 
     let _write_guard = lock_of(&target).lock();
     let old_metadata = match fs::metadata(&target) {
@@ -495,6 +512,38 @@ mod tests {
         write_with_backup(&link, b"{2}").unwrap();
         assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
         assert_eq!(fs::read(&path).unwrap(), b"{2}");
+    }
+
+    #[test]
+    fn a_file_behind_a_symbolic_link_falls_back_to_its_backup() {
+        for damage in ["", "{2"] {
+            let (folder, path) = folder_and_path();
+            write_with_backup(&path, b"{1}").unwrap();
+            let link = folder.path().join("link.json");
+            symlink("state/topics.json", &link).unwrap();
+            write_with_backup(&link, b"{2}").unwrap();
+            fs::write(&path, damage).unwrap();
+            check(&link, parse_braced).unwrap();
+            assert_eq!(read(&link).value, "{1}");
+            assert_eq!(read(&link).value, "{1}", "after a further restart");
+
+            write_with_backup(&link, b"{3}").unwrap();
+            assert!(link.is_symlink());
+            assert_eq!(fs::read(&path).unwrap(), b"{3}");
+            assert_eq!(fs::read(backup_path(&path)).unwrap(), b"{1}");
+        }
+    }
+
+    #[test]
+    fn a_link_into_a_missing_folder_or_to_itself_is_not_written() {
+        let (folder, path) = folder_and_path();
+        let link = folder.path().join("link.json");
+        for target in [&path, &link] {
+            symlink(target, &link).unwrap();
+            write_with_backup(&link, b"{1}").unwrap_err();
+            assert_eq!(sibling_names(&link), ["link.json"]);
+            fs::remove_file(&link).unwrap();
+        }
     }
 
     #[test]
