@@ -281,7 +281,7 @@ fn read_file(path: &Path) -> io::Result<BTreeMap<MessageQueue, i64>> {
     }
 }
 
-/// Replaces the file atomically, and keeps the old content as a backup.
+/// Replaces the file atomically, and keeps the old content as a backup unless it is damaged.
 fn write_file(path: &Path, offset_table: BTreeMap<MessageQueue, i64>) -> io::Result<()> {
     use std::io::Write;
     if let Some(dir) = path.parent() {
@@ -291,7 +291,7 @@ fn write_file(path: &Path, offset_table: BTreeMap<MessageQueue, i64>) -> io::Res
     let mut file = std::fs::File::create(&temporary)?;
     file.write_all(&LocalOffsetTable { offset_table }.to_json_pretty(LocalOffsetTable::WIRE))?;
     file.sync_all()?;
-    if path.exists() {
+    if std::fs::read(path).is_ok_and(|old| LocalOffsetTable::from_json(&old).is_ok()) {
         std::fs::copy(path, backup_path(path))?;
     }
     std::fs::rename(&temporary, path)
@@ -347,6 +347,22 @@ mod tests {
         assert_eq!(offset_and_close(open(dir.path(), None)), Some(7));
         std::fs::write(dir.path().join("offsets.json.bak"), "{").unwrap();
         assert!(OffsetFile::open_blocking(dir.path(), None, true).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_damaged_file_does_not_replace_the_backup() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("offsets.json");
+        let file = open(dir.path(), None);
+        for offset in [7, 8] {
+            file.write(&queue(), offset).await.unwrap();
+        }
+        for (damage, offset) in [("{", 9), ("", 10)] {
+            std::fs::write(&path, damage).unwrap();
+            file.write(&queue(), offset).await.unwrap();
+            std::fs::remove_file(&path).unwrap();
+            assert_eq!(read_file(&path).unwrap()[&queue()], 7, "{damage:?}");
+        }
     }
 
     #[tokio::test]
