@@ -15,6 +15,7 @@ mod server_name;
 #[cfg(feature = "tls")]
 mod verify;
 
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -53,7 +54,7 @@ pub enum ClientAuth {
 
 /// TLS settings of a server. As in RocketMQ, the default accepts both plain and TLS connections on each port. The
 /// default certificate is generated at startup, so clients cannot verify it.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct ServerTls {
     /// `tls.server.mode`
     pub mode: TlsMode,
@@ -73,6 +74,21 @@ pub struct ServerTls {
     pub trust_cert_path: Option<PathBuf>,
 }
 
+impl fmt::Debug for ServerTls {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("ServerTls")
+            .field("mode", &self.mode)
+            .field("test_mode", &self.test_mode)
+            .field("client_auth", &self.client_auth)
+            .field("key_path", &self.key_path)
+            .field("key_password", &hidden(&self.key_password))
+            .field("cert_path", &self.cert_path)
+            .field("auth_client", &self.auth_client)
+            .field("trust_cert_path", &self.trust_cert_path)
+            .finish()
+    }
+}
+
 impl Default for ServerTls {
     fn default() -> Self {
         Self {
@@ -89,7 +105,7 @@ impl Default for ServerTls {
 }
 
 /// TLS settings of a client. As in RocketMQ, TLS is off by default.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct ClientTls {
     /// `tls.enable`
     pub enable: bool,
@@ -108,6 +124,25 @@ pub struct ClientTls {
     /// Whether the certificate must name the host of the connection. Java clients do not check this, and certificates
     /// made for RocketMQ seldom name the host.
     pub verify_host: bool,
+}
+
+impl fmt::Debug for ClientTls {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("ClientTls")
+            .field("enable", &self.enable)
+            .field("test_mode", &self.test_mode)
+            .field("key_path", &self.key_path)
+            .field("key_password", &hidden(&self.key_password))
+            .field("cert_path", &self.cert_path)
+            .field("auth_server", &self.auth_server)
+            .field("trust_cert_path", &self.trust_cert_path)
+            .field("verify_host", &self.verify_host)
+            .finish()
+    }
+}
+
+fn hidden(password: &Option<String>) -> Option<&'static str> {
+    password.as_ref().map(|_| "******")
 }
 
 impl Default for ClientTls {
@@ -323,6 +358,22 @@ fn required_path<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn debug_output_hides_the_password_of_the_key() {
+        let value = |key: &str| match key.rsplit('.').next() {
+            Some("keyPassword") => Some("sesame".to_owned()),
+            Some("keyPath") => Some("/key.pem".to_owned()),
+            _ => None,
+        };
+        for output in [
+            format!("{:?}", ServerTls::from_keys(value)),
+            format!("{:?}", ClientTls::from_keys(value)),
+        ] {
+            assert!(output.contains("/key.pem"), "{output}");
+            assert!(!output.contains("sesame"), "{output}");
+        }
+    }
 
     #[test]
     fn keys_are_read_as_java_reads_them() {
