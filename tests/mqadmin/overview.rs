@@ -89,6 +89,24 @@ fn status_shows_name_servers_brokers_filter_servers_and_groups_on_one_screen() {
 }
 
 #[test]
+fn the_lag_in_the_heading_of_top_includes_the_groups_that_are_not_shown() {
+    let lab = Lab::start(&[], 1);
+    lab.topic("T", 1);
+    lab.send("T", "hello", "-b broker-a -i 0");
+    lab.stored("T", 1);
+    for group in ["Shown", "Unshown"] {
+        lab.ok(&format!("updateSubGroup -c DefaultCluster -g {group}"));
+        commit(&lab, group, "T", 0);
+    }
+    let text = lab.ok("top --once --count 1");
+    assert!(text.contains("  behind 2\n"), "{text}");
+    assert!(
+        text.contains("Shown") && !text.contains("Unshown"),
+        "{text}"
+    );
+}
+
+#[test]
 fn tables_for_screens_fit_80_columns() {
     let lab = Lab::shared();
     let group = "the-group-that-sends-all-invoices-of-the-whole-company-by-mail";

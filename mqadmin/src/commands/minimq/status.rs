@@ -115,11 +115,8 @@ fn broker_columns(brokers: &[BrokerState]) -> Vec<Column<BrokerState>> {
 
 pub(crate) const DROPPABLE_BROKER_COLUMNS: &[&str] = &["#Cluster", "#Behind", "#Version"];
 
-/// The `count` groups that lag most, and error lines for what could not be read.
-async fn most_lagging_groups(
-    cx: &Context,
-    count: usize,
-) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
+/// All groups, with the largest lag first, and error lines for what could not be read.
+async fn groups_by_lag(cx: &Context) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
     cx.record_all_unreached_sets(Needs::Master).await?;
     let (mut groups, failures) = match all_groups(cx).await {
         Ok(found) => found,
@@ -132,7 +129,6 @@ async fn most_lagging_groups(
             .cmp(&a.lag_messages)
             .then_with(|| a.group.cmp(&b.group))
     });
-    groups.truncate(count);
     Ok((groups, failures))
 }
 
@@ -254,7 +250,8 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
         ))
     }));
     let mut failures: Vec<String> = failures.into_iter().map(|(_, text)| text).collect();
-    let (groups, unanswered) = most_lagging_groups(cx, args.count).await?;
+    let (mut groups, unanswered) = groups_by_lag(cx).await?;
+    groups.truncate(args.count);
     failures.extend(unanswered);
     let json = json!({
         "nameServers": json_rows(name_servers, NAME_SERVER_COLUMNS),
@@ -338,7 +335,7 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
 
 async fn top_screen(cx: &Context, args: &TopArgs) -> Outcome {
     let brokers = broker_states(cx).await?;
-    let (groups, failures) = most_lagging_groups(cx, args.count).await?;
+    let (mut groups, failures) = groups_by_lag(cx).await?;
     let total_rate = |key: &str| -> f64 {
         let tables = brokers
             .iter()
@@ -347,6 +344,7 @@ async fn top_screen(cx: &Context, args: &TopArgs) -> Outcome {
     };
     let (incoming, outgoing) = (total_rate("putTps"), total_rate("getTransferedTps"));
     let total_lag: i64 = groups.iter().map(|group| group.lag_messages).sum();
+    groups.truncate(args.count);
     let lag_label = if dialect::is_plain_mode() {
         "lag"
     } else {
