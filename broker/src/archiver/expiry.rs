@@ -44,8 +44,9 @@ impl Archiver {
             } else if self.state.lock().last_failure.is_none() {
                 // Expiry runs only while the upload loop's rounds succeed, which shows that the storage is reachable.
                 //
-                // The manifest must record a retirement before the object is deleted, because the deletion also erases
-                // the segment from the journal. So collect the segments to delete before `expire` saves the manifests.
+                // The manifest should record a retirement before the object is deleted, because the deletion also
+                // erases the segment from the journal. So collect the segments to delete before `expire` saves the
+                // manifests. If saving fails, delete them anyway, or a full storage would never get room again.
                 self.collect_deletion_batches(&mut deletions);
                 // Cache the manifests of deleted topics too, so that `expire` records the deletion in them.
                 self.load_stray_manifests().await;
