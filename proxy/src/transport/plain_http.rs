@@ -6,16 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{Request, Response, StatusCode, Version};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use tokio::time::{Instant, timeout_at};
 
 use crate::http::dispatch::{Answer, handle_request};
 use crate::http::error::{Error, ErrorName};
 use crate::transport::connection::Connection;
-
-/// Twice the default `maxMessageSize`, so that a message that is somewhat too large still gets its refusal.
-const MAX_DISCARDED_BYTES: usize = 8 << 20;
 
 pub(super) fn answer(
     connection: Arc<Connection>,
@@ -55,8 +52,7 @@ pub(super) fn answer(
     })
 }
 
-async fn discard_rest(body: Incoming) {
-    let mut body = Limited::new(body, MAX_DISCARDED_BYTES);
+async fn discard_rest(mut body: Incoming) {
     while let Some(Ok(_)) = body.frame().await {}
 }
 

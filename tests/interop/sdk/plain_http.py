@@ -46,6 +46,7 @@ def check_examples(folder: Path, address: str) -> None:
 def check_versions(folder: Path, address: str) -> None:
     """Each version of HTTP, with and without TLS. The body is so large that curl asks before it sends."""
     (folder / "large").write_bytes(bytes(range(256)) * 8192)
+    (folder / "too-large").write_bytes(bytes(20 << 20))
     for scheme, option, version in [
         ("http", "--http1.1", "1.1"),
         ("http", "--http2-prior-knowledge", "2"),
@@ -58,6 +59,8 @@ def check_versions(folder: Path, address: str) -> None:
         # A refusal must reach curl even if it is decided before the body has arrived.
         for body in ("x", "@large"):
             assert "no such route" in run(folder, *curl[:-1], body, f"{scheme}://{address}/elsewhere")
+        refusal = run(folder, *curl[:-1], "@too-large", f"{scheme}://{address}/v1/topics/Large/messages")
+        equal(refusal.splitlines()[-1], f"413 {version}")
 
 
 def check_description(folder: Path, address: str) -> None:
