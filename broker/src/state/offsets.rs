@@ -202,6 +202,25 @@ impl OffsetTable {
         true
     }
 
+    /// As [`OffsetTable::commit`], but does nothing if the stored offset is no longer `before`.
+    pub(crate) fn commit_if_unchanged(
+        &self,
+        (group, topic, queue_id): (&str, &str, i32),
+        before: Option<i64>,
+        offset: i64,
+    ) {
+        if before == Some(offset) {
+            return;
+        }
+        self.change(|content| {
+            if content.all.offset(group, topic, queue_id) == before {
+                content.all.set(group, topic, queue_id, offset);
+                content.unwritten.set(group, topic, queue_id, offset);
+                warn_if_moved_back((group, topic, queue_id), before.unwrap_or(offset), offset);
+            }
+        });
+    }
+
     pub(crate) fn has_unwritten(&self) -> bool {
         self.content.read().unwritten.count > 0
     }

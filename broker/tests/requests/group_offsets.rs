@@ -69,6 +69,14 @@ async fn commit(wire: &mut Wire, offset: i64) {
         .await);
 }
 
+/// The broker answers a commit of the Go client, but treats it as one-way, so it waits for nothing.
+fn one_way_commit(offset: i64) -> Command {
+    let mut commit =
+        about(request::UPDATE_CONSUMER_OFFSET, 0).with_ext("commitOffset", &offset.to_string());
+    commit.language = Language::Go;
+    commit
+}
+
 /// The answer's code and next offset, for a long poll of queue 0 that ends at once.
 async fn pull(wire: &mut Wire, offset: i64, commit: Option<i64>) -> (i32, i64) {
     let pull = Pull {
@@ -240,6 +248,48 @@ async fn a_poller_does_not_undo_a_seek_to_the_end_by_repeating_its_last_commit()
     assert_eq!(pull(&mut wire, 3, None).await, (NO_MESSAGE, 3));
     commit(&mut wire, 2).await;
     assert_eq!(offsets(&broker).await, [3, 3, 3]);
+}
+
+/// Seeks from offset 3 back to 1 many times, each time amid a burst of `request` from a member.
+async fn assert_seeks_hold_against(request: Command) {
+    const BURST: usize = 40;
+    let broker = with_old_topic(Harness::start(&[]).await).await;
+    let (mut consumer, mut operator) = (member(&broker).await, broker.connect().await);
+    for round in 0..200 {
+        commit(&mut operator, 3).await;
+        let mut seek_id = 0;
+        for number in 0..BURST {
+            if number == round % BURST {
+                seek_id = operator.write(&seek(0)).await;
+            }
+            consumer.write(&request).await;
+        }
+        ok(&operator.answer(seek_id).await);
+        // The broker handles requests in order, but delays the answers of redirected pulls.
+        let last_id = consumer.write(&about(request::GET_MIN_OFFSET, 0)).await;
+        let is_last = |frame: Command| frame.is_response() && frame.opaque == last_id;
+        while !is_last(consumer.next().await.unwrap()) {}
+
+        // The broker ignores this commit only if the seek is still pending.
+        ok(&operator.call(&one_way_commit(3)).await);
+        assert_eq!(query(&mut operator, 0).await, Some(1), "round {round}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_one_way_commit_beside_a_seek_does_not_undo_it() {
+    assert_seeks_hold_against(one_way_commit(3)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_confirmed_commit_beside_a_seek_does_not_undo_it() {
+    let commit = about(request::UPDATE_CONSUMER_OFFSET, 0).with_ext("commitOffset", "3");
+    assert_seeks_hold_against(commit).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pull_beside_a_seek_does_not_undo_it() {
+    assert_seeks_hold_against(Pull::new("T", 0, 3).command()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -446,10 +496,7 @@ impl HeldDeletion {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_during_the_deletion_of_its_topic_skips_nothing_of_the_next_topic() {
     let mut deletion = HeldDeletion::begin().await;
-    let mut commit = about(request::UPDATE_CONSUMER_OFFSET, 0).with_ext("commitOffset", "3");
-    // The broker answers this commit, but treats it as one-way, so it does not wait for the deletion.
-    commit.language = Language::Go;
-    ok(&deletion.consumer.call(&commit).await);
+    ok(&deletion.consumer.call(&one_way_commit(3)).await);
     deletion.finish().await;
     deletion.assert_next_topic_is_read_from_its_start().await;
 }

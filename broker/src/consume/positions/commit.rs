@@ -53,9 +53,10 @@ impl Positions {
         }
         let durability = self.log.capture_durability();
         let mut writer = self.log.writer()?;
-        // A deletion that has overtaken the commit would have removed its offset. None is running, since it would hold
-        // the writer.
-        if self.history_of(topic).is_recreated_since(judged_in) {
+        // A deletion or a seek that has overtaken the commit would have removed or replaced its offset. Neither is
+        // running, since it would hold the writer.
+        if self.history_of(topic).is_recreated_since(judged_in) || self.seek_target(queue).is_some()
+        {
             return Ok(PendingChange::NONE);
         }
         let write = |writer: &mut _| self.write_offset(writer, (group, topic, queue_id), offset);
@@ -136,14 +137,20 @@ impl Positions {
         judged_in: History,
     ) -> Result<(), Refusal> {
         let (group, topic, queue_id) = (queue.group, queue.topic, queue.queue_id);
-        let had_offset = self.offsets.update(group, topic, queue_id, offset);
-        // Update first: a deletion that is yet to remove the offset removes the updated one too.
-        if had_offset || self.is_deleted_since(queue, judged_in) {
+        // Read this before the checks. If a seek or a deletion changes it after them, the commit is dropped.
+        let stored = self.offsets.get(group, topic, queue_id);
+        if self.seek_target(queue).is_some() {
             return Ok(());
         }
-        self.check_commit(group, topic, queue_id)?;
-        self.ignore_already_deleted(queue, offset);
-        self.offsets.commit(group, topic, queue_id, offset);
+        if stored.is_none() {
+            if self.is_deleted_since(queue, judged_in) {
+                return Ok(());
+            }
+            self.check_commit(group, topic, queue_id)?;
+            self.ignore_already_deleted(queue, offset);
+        }
+        self.offsets
+            .commit_if_unchanged((group, topic, queue_id), stored, offset);
         Ok(())
     }
 

@@ -156,7 +156,7 @@ impl Positions {
         let target = self.seek_target(queue);
         let redirect = match target.filter(|_| !self.config.get().is_slave() && is_consumer()) {
             Some(target) if pull.offset == target || read.has_unrecorded_arrival => {
-                read.has_unrecorded_arrival = self.end_seek(queue).is_err();
+                read.has_unrecorded_arrival = self.end_seek(queue, target).is_err();
                 None
             }
             // The broker also notifies a push consumer of the seek, so a `Move` would send it to the target a second
@@ -193,8 +193,8 @@ impl Positions {
         redirect
     }
 
-    /// Returns the offset to store for a commit, or `None` if the stored one stays. A deletion of the topic can
-    /// overtake the commit, so the caller must check `history` again when it stores the offset.
+    /// Returns the offset to store for a commit, or `None` if the stored one stays. A seek or the topic's
+    /// deletion can overtake the commit, so the caller must check for both when it stores the offset.
     pub(crate) fn judge_commit(
         &self,
         reads: &ConnectionReads,
@@ -206,7 +206,7 @@ impl Positions {
         let is_by_operator = self.is_by_operator(reads, queue, kind);
         if let Some(target) = self.seek_target(queue) {
             let ends_seek = is_by_operator || offset == target;
-            return (ends_seek && self.end_seek(queue).is_ok()).then_some(offset);
+            return (ends_seek && self.end_seek(queue, target).is_ok()).then_some(offset);
         }
         if is_by_operator {
             return Some(offset);

@@ -49,8 +49,14 @@ impl Positions {
         self.config.get().is_slave() && !self.is_master_away() && self.seek_target(queue).is_some()
     }
 
-    pub(super) fn end_seek(&self, queue: GroupQueue<'_>) -> Result<(), Refusal> {
-        self.log.writer()?.write(seek_changes(&Seek {
+    /// Ends the pending seek, unless its target is no longer `target`. A seek becomes pending before its target is
+    /// stored, so a caller that does not hold the writer may have taken the group's old offset for the target.
+    pub(super) fn end_seek(&self, queue: GroupQueue<'_>, target: i64) -> Result<(), Refusal> {
+        let mut writer = self.log.writer()?;
+        if self.seek_target(queue) != Some(target) {
+            return Ok(());
+        }
+        writer.write(seek_changes(&Seek {
             group: queue.group.to_owned(),
             topic: queue.topic.to_owned(),
             queue_ids: [queue.queue_id].into(),
