@@ -63,16 +63,16 @@ async fn query(wire: &mut Wire, queue_id: i32) -> Option<i64> {
 }
 
 async fn commit(wire: &mut Wire, offset: i64) {
-    let commit = about(request::UPDATE_CONSUMER_OFFSET, 0);
-    ok(&wire
-        .call(&commit.with_ext("commitOffset", &offset.to_string()))
-        .await);
+    ok(&wire.call(&confirmed_commit(offset)).await);
+}
+
+fn confirmed_commit(offset: i64) -> Command {
+    about(request::UPDATE_CONSUMER_OFFSET, 0).with_ext("commitOffset", &offset.to_string())
 }
 
 /// The broker answers a commit of the Go client, but treats it as one-way, so it waits for nothing.
 fn one_way_commit(offset: i64) -> Command {
-    let mut commit =
-        about(request::UPDATE_CONSUMER_OFFSET, 0).with_ext("commitOffset", &offset.to_string());
+    let mut commit = confirmed_commit(offset);
     commit.language = Language::Go;
     commit
 }
@@ -131,6 +131,15 @@ fn backup(broker: &Harness) -> impl Future<Output = Harness> + use<> {
     let folder = broker.copy_of_store();
     std::fs::write(folder.path().join("store/abort"), "").unwrap();
     Harness::start_in(folder, &[])
+}
+
+/// The backup ended at offset 3, with G's commit at 2. Since the restore, each queue has grown to offset 8.
+async fn restored_with_new_messages() -> Harness {
+    let original = with_old_topic(Harness::start(&[]).await).await;
+    commit(&mut original.connect().await, 2).await;
+    let broker = backup(&original).await;
+    send(&broker, 5).await;
+    broker
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -283,8 +292,7 @@ async fn a_one_way_commit_beside_a_seek_does_not_undo_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_confirmed_commit_beside_a_seek_does_not_undo_it() {
-    let commit = about(request::UPDATE_CONSUMER_OFFSET, 0).with_ext("commitOffset", "3");
-    assert_seeks_hold_against(commit).await;
+    assert_seeks_hold_against(confirmed_commit(3)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -338,10 +346,7 @@ async fn a_seek_of_broadcasting_pollers_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_offset_from_before_a_restore_leads_to_the_restored_end_also_after_a_restart() {
-    let original = with_old_topic(Harness::start(&[]).await).await;
-    commit(&mut original.connect().await, 2).await;
-    let broker = backup(&original).await;
-    send(&broker, 5).await;
+    let broker = restored_with_new_messages().await;
     let broker = broker.restart().await;
 
     // The consumer had read up to 6 at the original.
@@ -363,10 +368,7 @@ async fn an_offset_from_before_a_restore_leads_to_the_restored_end_also_after_a_
 /// Our client asks for the start of queue 0 to learn whether a broker still answers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn asking_for_the_start_of_a_queue_does_not_make_an_offset_from_before_a_restore_believed() {
-    let original = with_old_topic(Harness::start(&[]).await).await;
-    commit(&mut original.connect().await, 2).await;
-    let broker = backup(&original).await;
-    send(&broker, 5).await;
+    let broker = restored_with_new_messages().await;
     let start_of_queue = about(request::GET_MIN_OFFSET, 0);
 
     let mut wire = member(&broker).await;
@@ -381,10 +383,7 @@ async fn asking_for_the_start_of_a_queue_does_not_make_an_offset_from_before_a_r
 /// An application may ask for a queue's end to show its lag, on the connection that its push consumer uses.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn asking_for_the_end_of_a_queue_does_not_make_a_commit_from_before_a_restore_believed() {
-    let original = with_old_topic(Harness::start(&[]).await).await;
-    commit(&mut original.connect().await, 2).await;
-    let broker = backup(&original).await;
-    send(&broker, 5).await;
+    let broker = restored_with_new_messages().await;
     let member_that_asked = async || {
         let mut wire = member(&broker).await;
         let end = wire.call(&about(request::GET_MAX_OFFSET, 0)).await;
@@ -409,9 +408,8 @@ async fn a_consumer_whose_first_request_after_a_restore_is_a_commit_is_not_taken
     let original = with_old_topic(Harness::start(&[]).await).await;
     let broker = backup(&original).await;
     send(&broker, 5).await;
-    let by_tool = || about(request::UPDATE_CONSUMER_OFFSET, 0).with_ext("commitOffset", "6");
-    let mut by_go = by_tool();
-    by_go.language = Language::Go;
+    let by_tool = || confirmed_commit(6);
+    let by_go = one_way_commit(6);
     let by_our_client = by_tool().with_ext(BY_CONSUMER_FIELD, "true");
     for (commit, stored) in [(by_go, 3), (by_our_client, 3), (by_tool(), 6)] {
         ok(&broker.connect().await.call(&commit).await);
@@ -504,8 +502,7 @@ async fn a_commit_during_the_deletion_of_its_topic_skips_nothing_of_the_next_top
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_confirmed_commit_that_waits_for_the_deletion_skips_nothing_of_the_next_topic() {
     let mut deletion = HeldDeletion::begin().await;
-    let commit = about(request::UPDATE_CONSUMER_OFFSET, 0).with_ext("commitOffset", "3");
-    let opaque = deletion.consumer.write(&commit).await;
+    let opaque = deletion.consumer.write(&confirmed_commit(3)).await;
     deletion.finish().await;
     ok(&deletion.consumer.answer(opaque).await);
     deletion.assert_next_topic_is_read_from_its_start().await;
