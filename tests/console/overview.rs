@@ -41,17 +41,6 @@ async fn fall_behind(cluster: &Cluster, client: &Client) {
         .unwrap();
 }
 
-/// A disk that is three quarters full needs attention, and a test cannot choose its disk.
-async fn until_well(console: &Console) {
-    let mut page = String::new();
-    let well = Within(PATIENCE).attempt_async(async || {
-        page = console.page("/").await;
-        let disks = page.matches("of its disk.").count();
-        page.contains("All is well.") || disks > 0 && disks == page.matches("<li>").count()
-    });
-    assert!(well.await.is_some(), "{page}");
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_page_has_the_totals_all_roles_and_the_age_of_its_sample() {
     let scene = Scene::start().await;
@@ -94,7 +83,7 @@ async fn a_group_that_fell_behind_after_the_last_sample_is_shown() {
     let console = Console::sampling_every(3600, cluster.name_server(), &[]);
     console.says("/", "sample was taken").await;
     console.says("/", "No group is behind.").await;
-    until_well(&console).await;
+    console.until_well(&[]).await;
     fall_behind(&cluster, &client).await;
     let page = text_of(&console.page("/").await);
     assert!(page.contains("Lag 3 in 1 group"), "{page}");
@@ -154,7 +143,7 @@ async fn a_broker_that_was_removed_on_purpose_can_be_forgotten() {
         .post("/forget-servers", &[("token", &token(&page))])
         .await;
     done.says("The console has forgotten the missing servers.");
-    until_well(&console).await;
+    console.until_well(&[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -196,5 +185,5 @@ async fn what_only_the_diagnosis_finds_is_on_the_first_page_until_an_action_fixe
         ("readQueueNums", "2"),
     ];
     console.act("/edit-topic", &fields).await;
-    until_well(&console).await;
+    console.until_well(&[]).await;
 }

@@ -140,6 +140,19 @@ impl Console {
         assert!(found.await.is_some(), "{target} lacks {text}: {shown}");
     }
 
+    /// Waits until the first page, requested with these headers, has a finished diagnosis and no problem. Only the
+    /// warning of a disk that is three quarters full may stand there, because a test cannot choose its disk.
+    pub(crate) async fn until_well(&self, headers: &[(&str, &str)]) {
+        let mut page = String::new();
+        let well = Within(PATIENCE).attempt_async(async || {
+            page = self.ask("GET /", headers, "").await.body;
+            let disks = page.matches("of its disk.").count();
+            let only_disks = disks > 0 && disks == page.matches("<li>").count();
+            page.contains("All is well.") || only_disks && page.contains("and filters ran ")
+        });
+        assert!(well.await.is_some(), "{page}");
+    }
+
     /// Waits until a diagnosis has this text. The console keeps a result for a minute, so one that lacks the text, or
     /// that has failed, is repeated.
     pub(crate) async fn diagnosed(&self, text: &str) {

@@ -4,7 +4,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::scene::{Console, text_of};
-use crate::mqadmin::support::WAIT;
 use crate::mqadmin::support::runtime;
 use crate::mqadmin::users::with_users;
 use minimq_client::{Client, Credentials};
@@ -69,10 +68,9 @@ fn a_user_with_few_rights_sees_a_sound_cluster_its_clients_and_commands_for_its_
         &["--access-key", "app", "--secret-key", "app-hidden"],
     );
     let basic = format!("Basic {}", STANDARD.encode("app:app-hidden"));
-    let page = |path: &str| {
-        runtime.block_on(console.ask(&format!("GET {path}"), &[("Authorization", &basic)], ""))
-    };
-    WAIT.until("the verdict", || page("/").body.contains("All is well"));
+    let login = [("Authorization", basic.as_str())];
+    let page = |path: &str| runtime.block_on(console.ask(&format!("GET {path}"), &login, ""));
+    runtime.block_on(console.until_well(&login));
     page("/clients").says("app 127.0.0.1");
     let confirmation = page("/send-message?topic=Orders&body=hello");
     assert!(
