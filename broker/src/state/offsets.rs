@@ -178,47 +178,34 @@ impl OffsetTable {
 
     /// Sets a group's offset in a queue, forwards or backwards.
     pub fn commit(&self, group: &str, topic: &str, queue_id: i32, offset: i64) {
-        if !self.update(group, topic, queue_id, offset) {
-            self.change(|content| {
-                content.all.set(group, topic, queue_id, offset);
-                content.unwritten.set(group, topic, queue_id, offset);
-            });
-        }
+        self.commit_if((group, topic, queue_id), offset, |_| true);
     }
 
     /// Sets a group's offset of a queue only if it already has one. Returns whether it had.
     pub fn update(&self, group: &str, topic: &str, queue_id: i32, offset: i64) -> bool {
-        let mut content = self.content.write();
-        let queues = content.all.queues_mut(group, topic);
-        let Some(known) = queues.and_then(|queues| queues.get_mut(&queue_id)) else {
-            return false;
-        };
-        let before = std::mem::replace(known, offset);
-        if before != offset {
-            content.unwritten.set(group, topic, queue_id, offset);
-            self.change_count.fetch_add(1, Ordering::Relaxed);
-        }
-        warn_if_moved_back((group, topic, queue_id), before, offset);
-        true
+        self.commit_if((group, topic, queue_id), offset, |stored| stored.is_some())
     }
 
-    /// As [`OffsetTable::commit`], but does nothing if the stored offset is no longer `before`.
-    pub(crate) fn commit_if_unchanged(
+    /// Commits `offset` if the stored offset meets `condition`, and returns whether it did. The check and the change
+    /// are atomic.
+    pub(crate) fn commit_if(
         &self,
         (group, topic, queue_id): (&str, &str, i32),
-        before: Option<i64>,
         offset: i64,
-    ) {
-        if before == Some(offset) {
-            return;
+        condition: impl FnOnce(Option<i64>) -> bool,
+    ) -> bool {
+        let mut content = self.content.write();
+        let stored = content.all.offset(group, topic, queue_id);
+        if !condition(stored) {
+            return false;
         }
-        self.change(|content| {
-            if content.all.offset(group, topic, queue_id) == before {
-                content.all.set(group, topic, queue_id, offset);
-                content.unwritten.set(group, topic, queue_id, offset);
-                warn_if_moved_back((group, topic, queue_id), before.unwrap_or(offset), offset);
-            }
-        });
+        if stored != Some(offset) {
+            content.all.set(group, topic, queue_id, offset);
+            content.unwritten.set(group, topic, queue_id, offset);
+            self.change_count.fetch_add(1, Ordering::Relaxed);
+            warn_if_moved_back((group, topic, queue_id), stored.unwrap_or(offset), offset);
+        }
+        true
     }
 
     pub(crate) fn has_unwritten(&self) -> bool {

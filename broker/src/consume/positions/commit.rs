@@ -139,7 +139,7 @@ impl Positions {
         let (group, topic, queue_id) = (queue.group, queue.topic, queue.queue_id);
         // Read this before the checks. If a seek or a deletion changes it after them, the commit is dropped.
         let stored = self.offsets.get(group, topic, queue_id);
-        if self.seek_target(queue).is_some() {
+        if stored == Some(offset) || self.seek_target(queue).is_some() {
             return Ok(());
         }
         if stored.is_none() {
@@ -150,7 +150,9 @@ impl Positions {
             self.ignore_already_deleted(queue, offset);
         }
         self.offsets
-            .commit_if_unchanged((group, topic, queue_id), stored, offset);
+            .commit_if((group, topic, queue_id), offset, |current| {
+                current == stored
+            });
         Ok(())
     }
 
