@@ -291,8 +291,10 @@ fn write_file(path: &Path, offset_table: BTreeMap<MessageQueue, i64>) -> io::Res
     let mut file = std::fs::File::create(&temporary)?;
     file.write_all(&LocalOffsetTable { offset_table }.to_json_pretty(LocalOffsetTable::WIRE))?;
     file.sync_all()?;
-    if std::fs::read(path).is_ok_and(|old| LocalOffsetTable::from_json(&old).is_ok()) {
-        std::fs::copy(path, backup_path(path))?;
+    if let Ok(old) = std::fs::read(path)
+        && LocalOffsetTable::from_json(&old).is_ok()
+    {
+        std::fs::write(backup_path(path), old)?;
     }
     std::fs::rename(&temporary, path)
 }
