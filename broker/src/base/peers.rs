@@ -188,7 +188,7 @@ pub(crate) trait Peers: Send + Sync {
 
     fn log_range(&self, broker: Target<'_>) -> Call<Range<i64>>;
 
-    /// The epoch of the last record in another broker's log, if that broker reports it.
+    /// The last epoch that another broker's log has reached, if that broker reports it.
     fn log_epoch(&self, broker: Target<'_>) -> Call<Option<i64>>;
 
     fn log_history(&self, broker: Target<'_>) -> Call<LogHistory>;

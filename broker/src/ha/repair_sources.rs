@@ -151,7 +151,7 @@ impl<'a> RepairSources<'a> {
         }
     }
 
-    /// Restricts later searches to the members that answer now, and whose last record was written in this epoch.
+    /// Restricts later searches to the members that answer now, and whose log ends in this epoch.
     pub(crate) async fn retain_in_epoch(&mut self, epoch: i64) {
         let peers = self.peers;
         let if_in_epoch = async |address: String| {

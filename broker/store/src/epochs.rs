@@ -62,6 +62,17 @@ pub struct Epoch {
     pub mark: u64,
 }
 
+impl Epoch {
+    /// Whether a log that ends at `end` has reached this epoch, which normally takes one byte of it.
+    ///
+    /// The first epoch of a generation is reached at its start. Its master may confirm inherited records before it
+    /// writes any, and those must outrank what a master of an earlier generation wrote at the same offsets.
+    fn is_reached_at(&self, end: PhysicalOffset) -> bool {
+        let begins_generation = self.number % EPOCHS_PER_GENERATION == 0;
+        self.start < end || begins_generation && self.start == end
+    }
+}
+
 /// Why a new epoch begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Beginning {
@@ -142,7 +153,7 @@ impl EpochsContent {
     /// Begins the epoch `number` at offset `start`.
     pub fn begin(&mut self, number: i64, start: PhysicalOffset) {
         // Remove only the epochs that begin after `start`. An empty epoch that begins at `start` stays.
-        self.end_at(start.plus(1));
+        self.epochs.retain(|epoch| epoch.start <= start);
         let mark = random();
         self.epochs.push(Epoch {
             number,
@@ -169,19 +180,19 @@ impl EpochsContent {
         self.newest_seen = self.newest_seen.max(newest_seen);
     }
 
-    /// Number of the epoch that contains the last byte before `end`, or 0 if there is none. Of two logs, the one with
-    /// the higher last epoch has more of the acknowledged messages, even if it is shorter. If their last epochs are
-    /// equal, the longer log has more.
+    /// Number of the epoch that contains the last byte before `end`, or of a generation's first epoch that begins at
+    /// `end`; 0 if there is neither. Of two logs, the one with the higher last epoch has more of the acknowledged
+    /// messages, even if it is shorter. If their last epochs are equal, the longer log has more.
     #[must_use]
     pub fn last_epoch(&self, end: PhysicalOffset) -> i64 {
         let mut epochs = self.epochs.iter().rev();
-        let last = epochs.find(|epoch| epoch.start < end);
+        let last = epochs.find(|epoch| epoch.is_reached_at(end));
         last.map_or(0, |epoch| epoch.number)
     }
 
-    /// Removes the epochs that begin at `end` or later, for a log that is truncated there.
+    /// Removes the epochs after the [last one](Self::last_epoch) of a log that is truncated at `end`.
     pub fn end_at(&mut self, end: PhysicalOffset) {
-        self.epochs.retain(|epoch| epoch.start < end);
+        self.epochs.retain(|epoch| epoch.is_reached_at(end));
     }
 
     /// `None` if the store has no such file.
@@ -577,6 +588,24 @@ mod tests {
         assert_eq!(last_two[1].number, 1_990);
         let last = |end| content.last_epoch(PhysicalOffset(end));
         assert_eq!([last(0), last(19_900), last(19_901)], [0, 1_989, 3_000]);
+    }
+
+    #[test]
+    fn a_log_that_ends_where_a_promotion_began_is_in_its_epoch() {
+        let (first, end) = (PhysicalOffset(0), PhysicalOffset(500));
+        let mut content = EpochsContent::new(1);
+        content.begin_next(Beginning::Start, (first, first));
+        content.begin_next(Beginning::Promotion(5_000), (first, end));
+        let promoted = content.newest_seen;
+        content.begin_next(Beginning::Start, (first, end));
+        assert_eq!(content.last_epoch(PhysicalOffset(400)), 1);
+        assert_eq!(content.last_epoch(end), promoted);
+        assert_eq!(content.last_epoch(PhysicalOffset(600)), promoted + 1);
+
+        content.end_at(end);
+        assert_eq!(content.last_epoch(end), promoted);
+        content.end_at(PhysicalOffset(400));
+        assert_eq!(content.last_epoch(end), 1);
     }
 
     #[test]

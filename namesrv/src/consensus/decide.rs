@@ -29,7 +29,7 @@ pub(super) struct Heartbeat {
     pub(super) epoch: i64,
     /// The newest epoch that the broker's store has recorded.
     pub(super) newest_epoch: i64,
-    /// The epoch of the last message in its log.
+    /// The last epoch that its log has reached.
     pub(super) log_epoch: i64,
     pub(super) log_end: i64,
     pub(super) intact: bool,

@@ -40,7 +40,7 @@ header! {
         epoch: i64 = b"epoch",
         /// The highest epoch that the broker has ever seen. It is kept across restarts.
         newest_epoch: i64 = b"newestEpoch",
-        /// The epoch in which the last record of the broker's log was written.
+        /// The last epoch that the broker's log has reached.
         log_epoch: i64 = b"logEpoch",
         log_end: i64 = b"logEnd",
         /// Whether the broker's log has every message that the broker has acknowledged.
