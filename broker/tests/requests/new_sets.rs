@@ -1,11 +1,17 @@
 //! Where a group starts at a broker set that gets a topic which the group reads at another set.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use minimq_common::clock::Clock;
 use minimq_protocol::Command;
 use minimq_protocol::body::ConsumeStats;
 use minimq_protocol::code::{request, response};
+use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
 use minimq_test_servers::LocalCluster;
+use minimq_testkit::ports::unused_address;
 use minimq_testkit::wait::until_async;
+use serde_json::json;
 
 use super::journal::{commit, delete_topic, done, query_offset};
 use super::receiving::pop;
@@ -239,4 +245,56 @@ async fn a_broker_without_an_admin_account_doubts_only_the_topics_that_it_shares
         let answer = new.call(query_offset("G", "Own")).await;
         assert_eq!(answer.code, response::QUERY_NOT_FOUND);
     }
+}
+
+/// A fake name server that lists the set `old`, which has the topic T and does not answer. That set restarts during the
+/// first lookup of T's route, and is missing from that one answer.
+struct RestartDuringLookup {
+    old_master: String,
+    has_restarted: AtomicBool,
+}
+
+impl Service for RestartDuringLookup {
+    type Session = ();
+
+    fn open(&self, _connection: &Connection) {}
+
+    fn request(&self, _session: &mut (), request: Command, answers: &mut Answers<'_>) {
+        let body = match request.code {
+            request::GET_BROKER_CLUSTER_INFO => json!({"brokerAddrTable": {
+                "b0": {"brokerName": "b0", "brokerAddrs": {}},
+                "old": {"brokerName": "old", "brokerAddrs": {"0": self.old_master}},
+            }}),
+            request::GET_ROUTEINFO_BY_TOPIC
+                if request.ext.get("topic") == Some("T")
+                    && self.has_restarted.swap(true, Ordering::Relaxed) =>
+            {
+                json!({"queueDatas": [{"brokerName": "b0"}, {"brokerName": "old"}]})
+            }
+            request::GET_ROUTEINFO_BY_TOPIC => json!({"queueDatas": [{"brokerName": "b0"}]}),
+            _ => json!({}),
+        };
+        let answer = Command::response_to(&request, 0).with_body(body.to_string());
+        answers.answer(request.id(), answer);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_set_that_restarts_during_a_lookup_of_the_route_may_still_have_readers() {
+    let service = RestartDuringLookup {
+        old_master: unused_address().to_string(),
+        has_restarted: AtomicBool::new(false),
+    };
+    let config = ServerConfig::new("127.0.0.1:0".parse().unwrap());
+    let name_server = Server::bind(config, Arc::new(service)).unwrap().spawn();
+    let joined = format!("namesrvAddr={}", name_server.local_addr());
+    let new = Harness::start(&[&joined, "accessMessageInMemoryMaxRatio=0"]).await;
+    send(&new, 3).await;
+
+    let start = async || new.call(query_offset("G", "T")).await;
+    until_async("the end of the discovery round", async || {
+        trouble(&new).await.is_some() || start().await.code == response::QUERY_NOT_FOUND
+    })
+    .await;
+    assert_eq!(start().await.ext.get("offset"), Some("0"));
 }

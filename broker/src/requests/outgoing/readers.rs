@@ -435,25 +435,9 @@ impl OtherSet {
         if !self.addresses.contains_key(&MASTER_ID) {
             return;
         }
-        let mut topics_not_at_set = Vec::new();
-        for topic in &self.pending_topics {
-            match client.is_in_route(name, topic).await {
-                Some(true) => {}
-                Some(false) => topics_not_at_set.push(topic.to_owned()),
-                None => break,
-            }
-        }
-        // Check that the set is still registered, because a set that has just stopped is in no route at all.
-        if !topics_not_at_set.is_empty()
-            && client
-                .other_sets()
-                .await
-                .is_some_and(|sets| sets.contains_key(name))
-        {
-            for topic in topics_not_at_set {
-                // On failure the topic stays pending, is reported, and is asked about again.
-                let _ = self.mark_answered(client, name, &topic);
-            }
+        for topic in client.topics_not_at(name, &self.pending_topics).await {
+            // On failure the topic stays pending, is reported, and is asked about again.
+            let _ = self.mark_answered(client, name, &topic);
         }
     }
 
@@ -568,21 +552,47 @@ impl DiscoveryClient<'_> {
         lookup.other_sets().await
     }
 
-    /// Whether the topic's route includes `set`. `None` if no name server has the route.
-    async fn is_in_route(self, set: &str, topic: &str) -> Option<bool> {
+    /// Those of `topics` that `set` does not have, according to the first name server that can tell.
+    async fn topics_not_at(self, set: &str, topics: &BTreeSet<String>) -> BTreeSet<String> {
+        // A set that has just stopped is in no route at all. So the same name server must list its master, and the
+        // routes are read before and after that, in case the set stops or returns between two requests.
+        let ask = async |server: &String| {
+            let server = Target::new(server, TIMEOUT);
+            let unrouted = self.topics_not_routed_to(server, set, topics).await;
+            let sets = self.peers.broker_sets(server).await.unwrap_or_default();
+            match sets.get(set) {
+                Some(listed) if listed.broker_addrs.contains_key(&MASTER_ID) => {
+                    self.topics_not_routed_to(server, set, &unrouted).await
+                }
+                _ => BTreeSet::new(),
+            }
+        };
         let servers = name_servers_of(&self.broker.config.get());
-        let mut answers: FuturesUnordered<_> = servers
-            .iter()
-            .map(|server| {
-                self.peers
-                    .sets_with_topic(Target::new(server, TIMEOUT), topic)
-            })
-            .collect();
-        while let Some(answer) = answers.next().await {
-            if let Ok(sets) = answer {
-                return Some(sets.iter().any(|name| name == set));
+        let mut answers = FuturesUnordered::from_iter(servers.iter().map(ask));
+        while let Some(topics) = answers.next().await {
+            if !topics.is_empty() {
+                return topics;
             }
         }
-        None
+        BTreeSet::new()
+    }
+
+    /// Those of `topics` whose route at `server` does not include `set`. Stops at the first request that fails.
+    async fn topics_not_routed_to(
+        self,
+        server: Target<'_>,
+        set: &str,
+        topics: &BTreeSet<String>,
+    ) -> BTreeSet<String> {
+        let mut unrouted = BTreeSet::new();
+        for topic in topics {
+            let Ok(sets) = self.peers.sets_with_topic(server, topic).await else {
+                break;
+            };
+            if !sets.iter().any(|name| name == set) {
+                unrouted.insert(topic.clone());
+            }
+        }
+        unrouted
     }
 }
