@@ -255,11 +255,6 @@ impl ClientRegistry {
             .topic_list_charges
             .insert(connection_id, bytes.charge(topic_list_bytes(data)));
 
-        let topics: HashSet<&String> = data
-            .subscription_data_set
-            .iter()
-            .map(|subscription| &subscription.topic)
-            .collect();
         for requested in &data.subscription_data_set {
             match group.subscriptions.get(&requested.topic) {
                 Some(known) if known.data.sub_version >= requested.sub_version => {}
@@ -282,12 +277,7 @@ impl ClientRegistry {
                 }
             }
         }
-        // The latest heartbeat defines the group's topics.
-        let before = group.subscriptions.len();
-        group
-            .subscriptions
-            .retain(|topic, _| topics.contains(topic));
-        changed.membership |= group.subscriptions.len() != before;
+        changed.membership |= group.remove_unused_subscriptions(data);
         changed
     }
 
@@ -602,6 +592,29 @@ impl ClientRegistry {
 }
 
 impl ConsumerGroup {
+    /// Removes the topics to which no member subscribes any more, and returns whether there were any.
+    ///
+    /// RocketMQ removes every topic that `heartbeat` lacks. During a release that adds a topic, each heartbeat of an
+    /// old member then stops the pulls of the new members.
+    fn remove_unused_subscriptions(&mut self, heartbeat: &ConsumerData) -> bool {
+        let mut unused: HashSet<&String> = self.subscriptions.keys().collect();
+        for subscription in &heartbeat.subscription_data_set {
+            unused.remove(&subscription.topic);
+        }
+        // This is the usual case, and its cost must not grow with the number of members.
+        if unused.is_empty() {
+            return false;
+        }
+        for topic in self.members.values().flat_map(|member| &*member.topics) {
+            unused.remove(&topic.name);
+        }
+        let unused = Vec::from_iter(unused.into_iter().cloned());
+        for topic in &unused {
+            self.subscriptions.remove(topic);
+        }
+        !unused.is_empty()
+    }
+
     /// Whether `member` subscribes differently from the rest of the group. Compares with just one other member, so that
     /// the cost does not grow with the group. Differences among the others were detected earlier.
     fn disagrees_with(&self, member: &Member) -> bool {

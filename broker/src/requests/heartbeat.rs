@@ -186,7 +186,7 @@ fn register_consumer(
     if changed.mixed {
         tracing::warn!(
             group, client = %member.client_id,
-            "members of one group subscribe differently: each heartbeat replaces the others' subscription"
+            "members of one group subscribe differently: messages may wait, or be dropped by another member's filter"
         );
     }
     if changed.membership && settings.is_none_or(|s| s.notify_consumer_ids_changed_enable) {

@@ -18,9 +18,9 @@ fn subscribed<'a>(topics: &'a [(&'a str, &'a str)]) -> Consumer<'a> {
     }
 }
 
-/// If members have different subscriptions, each heartbeat replaces the subscription of the group. All remain members.
+/// During a release that changes a service's topics, the heartbeats of old and new members alternate.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_heartbeat_determines_the_subscription_of_a_group() {
+async fn a_group_keeps_a_topic_while_any_member_subscribes_to_it() {
     let broker = Harness::start(&[]).await;
     let (mut a, mut b) = (broker.connect().await, broker.connect().await);
     for topic in ["G1", "G2"] {
@@ -34,22 +34,16 @@ async fn the_last_heartbeat_determines_the_subscription_of_a_group() {
     let (one, two) = ([("G1", "*")], [("G2", "*")]);
     ok(&a.heartbeat("a", &subscribed(&one)).await);
     ok(&b.heartbeat("b", &subscribed(&two)).await);
-    for first_heard in [false, true] {
-        if first_heard {
-            ok(&a.heartbeat("a", &subscribed(&one)).await);
-        }
-        let (known, unknown) = if first_heard {
-            ("G1", "G2")
-        } else {
-            ("G2", "G1")
-        };
-        let refused = b.pull(&pull(unknown)).await;
-        assert_eq!(refused.code, response::SUBSCRIPTION_NOT_EXIST);
-        assert_eq!(a.pull(&pull(known)).await.code, response::PULL_NOT_FOUND);
-    }
+    assert_eq!(a.pull(&pull("G1")).await.code, response::PULL_NOT_FOUND);
+    ok(&a.heartbeat("a", &subscribed(&one)).await);
+    assert_eq!(b.pull(&pull("G2")).await.code, response::PULL_NOT_FOUND);
     let members = a.consumers("CG1").await;
     let body = String::from_utf8_lossy(&members.body).into_owned();
     assert!(body.contains("\"a\"") && body.contains("\"b\""), "{body}");
+
+    ok(&a.heartbeat("a", &subscribed(&two)).await);
+    let refused = a.pull(&pull("G1")).await;
+    assert_eq!(refused.code, response::SUBSCRIPTION_NOT_EXIST);
 }
 
 /// Two changes at the same time cause one notification.
