@@ -152,6 +152,20 @@ async fn the_first_pull_stores_the_start_of_all_queues_and_later_ones_start_at_t
     assert_eq!(offsets(&broker).await, [3, 3, 3, 0]);
 }
 
+/// The Go client commits -1 for a queue in which it has found no offset, and has not finished a pull yet.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_of_no_offset_neither_starts_a_group_nor_moves_it_back() {
+    let broker = with_old_topic(Harness::start(&[]).await).await;
+    let mut wire = member(&broker).await;
+    assert_eq!(query(&mut wire, 0).await, None);
+    ok(&wire.call(&one_way_commit(-1)).await);
+    assert!(offsets(&broker).await.is_empty());
+
+    start(&broker, end()).await;
+    ok(&wire.call(&one_way_commit(-1)).await);
+    assert_eq!(offsets(&broker).await, [3, 3, 3]);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_query_beside_the_first_pull_never_leads_to_old_messages() {
     let broker = with_old_topic(Harness::start(&[]).await).await;

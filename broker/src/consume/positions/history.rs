@@ -211,6 +211,10 @@ impl Positions {
         if is_by_operator {
             return Some(offset);
         }
+        // The Go client commits -1 while it has no offset in the queue.
+        if offset < 0 {
+            return None;
+        }
         if let Some(jump) = reads.read(queue).jump
             && jump.outdates(offset, self.pulled_to(queue).unwrap_or(0))
         {
