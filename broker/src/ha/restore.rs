@@ -17,6 +17,7 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use minimq_store::internal::last_reached_epoch;
 use minimq_store::{Beginning, Epoch, PhysicalOffset, StoreError, StoreRole, common_point};
 use tokio::time::Instant;
 
@@ -57,7 +58,7 @@ fn rank_offer(local: (&[Epoch], PhysicalOffset), slave_log: &MasterLog) -> Optio
     let (_, local_end) = local;
     let extends_local_log =
         end > local_end && common_point(local, (&slave_log.epochs, end)) == Some(local_end);
-    let last_epoch = slave_log.epochs.iter().rfind(|epoch| epoch.start < end)?;
+    let last_epoch = last_reached_epoch(&slave_log.epochs, end)?;
     extends_local_log.then_some((last_epoch.number, slave_log.end))
 }
 
@@ -218,6 +219,8 @@ impl Replication {
 
 #[cfg(test)]
 mod tests {
+    use minimq_protocol::internal::epoch::next_generation;
+
     use super::*;
 
     #[test]
@@ -242,6 +245,8 @@ mod tests {
         };
         assert!(rank(100, &local[..2], 130) > rank(100, &local[..1], 150));
         assert!(rank(100, &local[..2], 140) > rank(100, &local[..2], 130));
+        let promoted = [epoch(1, 0), epoch(next_generation(1), 130)];
+        assert!(rank(100, &promoted, 130) > rank(100, &local[..1], 150));
         assert_eq!(
             rank(100, &local[..2], 100),
             None,

@@ -27,7 +27,7 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use minimq_protocol::internal::epoch::{EPOCHS_PER_GENERATION, generation};
+use minimq_protocol::internal::epoch::{EPOCHS_PER_GENERATION, begins_generation, generation};
 use parking_lot::Mutex;
 
 use crate::append::whole_len;
@@ -68,9 +68,14 @@ impl Epoch {
     /// The first epoch of a generation is reached at its start. Its master may confirm inherited records before it
     /// writes any, and those must outrank what a master of an earlier generation wrote at the same offsets.
     fn is_reached_at(&self, end: PhysicalOffset) -> bool {
-        let begins_generation = self.number % EPOCHS_PER_GENERATION == 0;
-        self.start < end || begins_generation && self.start == end
+        self.start < end || begins_generation(self.number) && self.start == end
     }
+}
+
+/// The last of `epochs` that a log which ends at `end` has reached.
+#[must_use]
+pub fn last_reached_epoch(epochs: &[Epoch], end: PhysicalOffset) -> Option<&Epoch> {
+    epochs.iter().rfind(|epoch| epoch.is_reached_at(end))
 }
 
 /// Why a new epoch begins.
@@ -185,9 +190,7 @@ impl EpochsContent {
     /// messages, even if it is shorter. If their last epochs are equal, the longer log has more.
     #[must_use]
     pub fn last_epoch(&self, end: PhysicalOffset) -> i64 {
-        let mut epochs = self.epochs.iter().rev();
-        let last = epochs.find(|epoch| epoch.is_reached_at(end));
-        last.map_or(0, |epoch| epoch.number)
+        last_reached_epoch(&self.epochs, end).map_or(0, |epoch| epoch.number)
     }
 
     /// Removes the epochs after the [last one](Self::last_epoch) of a log that is truncated at `end`.

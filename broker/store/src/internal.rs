@@ -5,6 +5,7 @@ pub use crate::commit_log::resync::{first_intact_run, intact_len, next_intact_re
 pub use crate::consume_queue::usage::QueueUsage;
 pub use crate::counters::checks::CheckCounters;
 pub use crate::damage::list::{DamageState, DamagedPart};
+pub use crate::epochs::last_reached_epoch;
 pub use crate::heap::release_free_memory;
 pub use crate::io::simulated::{disk_after_kill, disk_with_file_limit, disk_without_threads};
 pub use crate::log_store::truncation::QuarantineKind;

@@ -14,6 +14,11 @@ pub fn generation(epoch: i64) -> i64 {
     epoch / EPOCHS_PER_GENERATION
 }
 
+#[must_use]
+pub fn begins_generation(epoch: i64) -> bool {
+    epoch % EPOCHS_PER_GENERATION == 0
+}
+
 /// The first epoch of the generation after that of `epoch`.
 #[must_use]
 pub fn next_generation(epoch: i64) -> i64 {
