@@ -559,6 +559,9 @@ impl DiscoveryClient<'_> {
         let ask = async |server: &String| {
             let server = Target::new(server, TIMEOUT);
             let unrouted = self.topics_not_routed_to(server, set, topics).await;
+            if unrouted.is_empty() {
+                return unrouted;
+            }
             let sets = self.peers.broker_sets(server).await.unwrap_or_default();
             match sets.get(set) {
                 Some(listed) if listed.broker_addrs.contains_key(&MASTER_ID) => {
