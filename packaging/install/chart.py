@@ -353,7 +353,8 @@ class Cases:
         kubelet.serve("lone-outside")
         self.admin("topic produce Orders kept", address)
         old = kubelet.pods["lone-0"]
-        run("fallocate", "-l", str(shutil.disk_usage(old.data).free), old.data / "filler")
+        # The node is writing too, so the free space cannot be measured first.
+        assert "No space left" in run("dd", "if=/dev/zero", f"of={old.data}/filler", "bs=1M", "count=512", status=1)
         until("the node is not ready", lambda: not old.is_reported_ready)
 
         self.shell(f"helm -n lone upgrade lone kubernetes/chart --set nodes=1,outside.address={address}")
