@@ -372,11 +372,7 @@ fn a_name_server_that_lost_its_store_rejoins_and_its_old_store_is_never_readmitt
 fn a_name_server_whose_store_was_restored_rejoins() {
     let (list, addrs, mut servers) = formed_group();
     let follower = if leader(&servers) == addrs[2] { 1 } else { 2 };
-    let files = walk(servers[follower].folder.path());
-    let log = files
-        .into_iter()
-        .find(|file| file.ends_with(format!("n{follower}/log")))
-        .unwrap();
+    let log = log_file(&servers[follower].folder, follower);
     let snapshot = std::fs::read(&log).unwrap();
     elect_first(&servers);
     WAIT.until("the follower has the election", || {
@@ -394,10 +390,38 @@ fn a_name_server_whose_store_was_restored_rejoins() {
     });
 }
 
+#[test]
+fn a_name_server_rejoins_if_the_restored_majority_lacks_its_committed_entries() {
+    let (list, addrs, mut servers) = formed_group();
+    let logs = [0, 1].map(|index| log_file(&servers[index].folder, index));
+    let snapshots = logs.each_ref().map(|log| std::fs::read(log).unwrap());
+    elect_first(&servers);
+    WAIT.until("the third has the election", || {
+        report(&servers[2..], 0, (0, 0), None).0 > 0
+    });
+    let intact = servers.remove(2).stop();
+    let folders = Vec::from_iter(servers.drain(..).map(NameServer::stop));
+    for (index, folder) in folders.into_iter().enumerate() {
+        std::fs::write(&logs[index], &snapshots[index]).unwrap();
+        servers.push(start(folder, &list, index as u64, &addrs[index]));
+    }
+    leader(&servers);
+
+    servers.push(start(intact, &list, 2, &addrs[2]));
+    rejoined(&servers, 2, "has committed changes that its leader lacks");
+    servers.remove(0);
+    elect_first(&servers);
+}
+
+fn log_file(folder: &TempDir, index: usize) -> std::path::PathBuf {
+    let mut files = walk(folder.path()).into_iter();
+    let log = files.find(|file| file.ends_with(format!("n{index}/log")));
+    log.unwrap()
+}
+
 /// Flips a bit in the first record of a stopped name server's log. Returns the file and its content.
 fn damaged_log(folder: &TempDir) -> (std::path::PathBuf, Vec<u8>) {
-    let mut files = walk(folder.path()).into_iter();
-    let log = files.find(|file| file.ends_with("n0/log")).unwrap();
+    let log = log_file(folder, 0);
     let mut bytes = std::fs::read(&log).unwrap();
     bytes[30] ^= 1;
     std::fs::write(&log, &bytes).unwrap();

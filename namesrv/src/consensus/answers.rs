@@ -21,16 +21,16 @@ use minimq_protocol::internal::{HEARTBEAT_TIMEOUT_FIELD, NAME_SERVER_COUNT_FIELD
 use minimq_remoting::Answers;
 use openraft::LogIdOptionExt;
 use openraft::error::{CheckIsLeaderError, RaftError};
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use openraft::storage::Snapshot;
 use serde::Serialize;
 
-use super::Consensus;
 use super::heartbeats::Refused;
 use super::network::{CONFIRMED_FIELD, Hello, step};
 use super::peers::ServerId;
 use super::renewal::RejoinReason;
 use super::state::BrokerSet;
+use super::{Consensus, Types};
 use crate::blocking::in_thread;
 
 /// Maximum size of a request other than a snapshot, bytes.
@@ -323,18 +323,16 @@ impl Consensus {
         let raft = self.working_raft().or_else(refuse)?;
         match header.step {
             step::APPEND => {
-                let rpc = serde_json::from_slice(&request.body)?;
-                // The leader sends the last log index that this name server has acknowledged to it. If the local log is
-                // shorter now, as after a restore, this name server must rejoin under a new Raft id.
+                let rpc: AppendEntriesRequest<Types> = serde_json::from_slice(&request.body)?;
                 let acknowledged_index = request
                     .ext
                     .get(CONFIRMED_FIELD)
                     .map(str::parse)
                     .transpose()?;
-                if self.has_lost_entries(&rpc, acknowledged_index) {
-                    self.rejoin_reason
-                        .send_replace(Some(RejoinReason::OutdatedLog));
-                    return refuse(format!("{id} {}", RejoinReason::OutdatedLog));
+                let ids = rpc.entries.iter().map(|entry| entry.log_id);
+                let ids = ids.chain(rpc.prev_log_id);
+                if let Some(reason) = self.check_log(rpc.vote, ids, acknowledged_index) {
+                    return self.refuse_and_rejoin(reason);
                 }
                 let answer = raft.append_entries(rpc).await?;
                 if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
@@ -355,7 +353,11 @@ impl Consensus {
                 let body = request.body.clone();
                 let decoding = in_thread(move || serde_json::from_slice(&body));
                 let (vote, meta, snapshot) = decoding.await??;
-                let snapshot = Snapshot { meta, snapshot };
+                let snapshot = Snapshot::<Types> { meta, snapshot };
+                let ids = snapshot.meta.last_log_id.into_iter();
+                if let Some(reason) = self.check_log(vote, ids, None) {
+                    return self.refuse_and_rejoin(reason);
+                }
                 json(&raft.install_full_snapshot(vote, snapshot).await?)
             }
             step::ORDER => {
@@ -369,6 +371,11 @@ impl Consensus {
             }
             other => refuse(format!("there is no step {other}")),
         }
+    }
+
+    fn refuse_and_rejoin<T>(&self, reason: RejoinReason) -> Result<T, Refusal> {
+        self.rejoin_reason.send_replace(Some(reason));
+        refuse(format!("{} {reason}", self.id))
     }
 
     pub(super) fn hello(&self) -> Hello {

@@ -106,6 +106,17 @@ impl Content {
         self.snapshot.as_ref()?.0.last_log_id
     }
 
+    /// Whether a different entry is known to be committed at the index of `id`.
+    pub(super) fn contradicts_committed(&self, id: LogId<u64>) -> bool {
+        let is_up_to = |last: Option<LogId<u64>>| last.is_some_and(|last| id.index <= last.index);
+        if is_up_to(self.snapshot_end()) {
+            // A snapshot keeps only the id of its last entry, but ids rise along a log.
+            return Some(id) > self.snapshot_end();
+        }
+        let entry = self.entries.get(&id.index);
+        is_up_to(self.committed) && entry.is_some_and(|entry| entry.log_id != id)
+    }
+
     /// Whether the log or snapshot holds a catalog whose brokers use access control.
     pub(super) fn needs_access_control(&self) -> bool {
         let mut commands = self.entries.values().filter_map(catalog_command);

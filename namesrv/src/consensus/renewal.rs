@@ -2,19 +2,18 @@
 //! [incarnation](ServerId::new_incarnation). `membership` describes how the leader then admits it.
 //!
 //! A name server learns from the leader that it must rejoin: `check_slot` examines the leader's `Hello`, and
-//! `has_lost_entries` examines each append request. Their callers set `rejoin_reason`, which wakes `renew_when_needed`.
+//! `check_log` each append request and snapshot. Their callers set `rejoin_reason`, which wakes `renew_when_needed`.
 //! The name server then restarts.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use openraft::raft::AppendEntriesRequest;
-use openraft::{LogIdOptionExt, StoredMembership};
+use openraft::{LogId, LogIdOptionExt, StoredMembership, Vote};
 
 use super::log::Content;
 use super::network::Hello;
 use super::peers::ServerId;
-use super::{Consensus, Ending, ServerIdentity, Types};
+use super::{Consensus, Ending, ServerIdentity};
 
 /// Why a member must not vote any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +21,8 @@ pub(super) enum RejoinReason {
     LostLog,
     OutdatedLog,
     Replaced,
+    /// Raft cannot undo a committed entry, so this member cannot follow a leader that lacks one.
+    DivergedLog,
 }
 
 impl fmt::Display for RejoinReason {
@@ -30,6 +31,9 @@ impl fmt::Display for RejoinReason {
             Self::LostLog => "has lost its store",
             Self::OutdatedLog => "has an older store than it had before, as after a restore",
             Self::Replaced => "has the store of a member that was replaced",
+            Self::DivergedLog => {
+                "has committed changes that its leader lacks, as after a restore of the other name servers"
+            }
         })
     }
 }
@@ -65,18 +69,26 @@ impl Consensus {
             .then_some(RejoinReason::Replaced)
     }
 
-    /// Whether this member's log ends before `acknowledged_index`, up to which the member has acknowledged entries to
-    /// the leader that sent `append`. Returns `false` if there is a later leader, which may have truncated the log.
-    pub(super) fn has_lost_entries(
+    /// Returns a reason to rejoin if the local log does not fit a message of the leader with `vote`. `leader_entries`
+    /// are the ids that the message names. Up to `acknowledged_index`, this member has acknowledged entries to that
+    /// leader.
+    pub(super) fn check_log(
         &self,
-        append: &AppendEntriesRequest<Types>,
+        vote: Vote<u64>,
+        mut leader_entries: impl Iterator<Item = LogId<u64>>,
         acknowledged_index: Option<u64>,
-    ) -> bool {
+    ) -> Option<RejoinReason> {
         self.log.read(|content: &Content| {
-            let has_later_leader = content
-                .vote
-                .is_some_and(|local_vote| local_vote > append.vote);
-            !has_later_leader && content.last().index() < acknowledged_index
+            // A later leader may have truncated the log, and committed other entries.
+            if content.vote.is_some_and(|local_vote| local_vote > vote) {
+                return None;
+            }
+            if content.last().index() < acknowledged_index {
+                return Some(RejoinReason::OutdatedLog);
+            }
+            leader_entries
+                .any(|id| content.contradicts_committed(id))
+                .then_some(RejoinReason::DivergedLog)
         })
     }
 

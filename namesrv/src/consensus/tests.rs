@@ -302,6 +302,20 @@ fn snapshot(index: u64) -> Record {
     Record::Snapshot(meta, CommittedState::default())
 }
 
+#[test]
+fn only_another_entry_at_a_committed_index_is_a_contradiction() {
+    let mut content = Content::default();
+    let committed = Record::Committed(Some(log_id(3)));
+    for record in [snapshot(2), entry(3), entry(4), committed] {
+        content.apply(record);
+    }
+    for index in 1..=5 {
+        assert!(!content.contradicts_committed(log_id(index)));
+        let of_later_leader = LogId::new(CommittedLeaderId::new(2, 0), index);
+        assert_eq!(content.contradicts_committed(of_later_leader), index <= 3);
+    }
+}
+
 #[tokio::test]
 async fn entries_are_purged_only_when_a_snapshot_on_disk_replaces_them() {
     let disk = disk();
