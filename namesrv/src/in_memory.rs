@@ -70,6 +70,12 @@ impl InMemory {
         self.consensus.leads()
     }
 
+    /// The index of the last Raft entry that this name server has applied.
+    #[must_use]
+    pub fn applied_index(&self) -> Option<u64> {
+        self.consensus.applied_index()
+    }
+
     /// The state of the elected broker sets, according to the Raft entries that this name server has applied.
     #[must_use]
     pub fn applied_sets(&self) -> Sets {

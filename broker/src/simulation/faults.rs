@@ -115,6 +115,7 @@ impl SimulatedSet {
             && in_sync == self.hosts.len() - 1
             && self.committed().in_sync.len() == self.hosts.len()
             && self.network.get().all_name_servers_vote()
+            && self.network.get().all_name_servers_caught_up()
             && self.network.get().is_fully_connected()
             && self.hosts.iter().all(is_intact)
     }

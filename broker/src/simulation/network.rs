@@ -243,6 +243,12 @@ impl Network {
         voters.count() == NAME_SERVERS.len()
     }
 
+    /// A name server that has just been restored still believes that it votes, but it is behind the others.
+    pub(super) fn all_name_servers_caught_up(&self) -> bool {
+        let servers = self.name_servers.values();
+        BTreeSet::from_iter(servers.map(|running| running.server.applied_index())).len() == 1
+    }
+
     /// Opens a connection, and returns the caller's end.
     fn connect(&mut self, caller: usize, callee: usize) -> Option<DuplexStream> {
         if !self.reaches(caller, callee) {

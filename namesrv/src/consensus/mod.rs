@@ -227,6 +227,10 @@ impl Consensus {
         self.state_machine.read(Clone::clone)
     }
 
+    pub(crate) fn applied_index(&self) -> Option<u64> {
+        self.state_machine.last_applied().map(|id| id.index)
+    }
+
     /// Why this member has left the group by itself, if it has. This `Consensus` never resumes: after a failed write,
     /// for example, only a restart can determine what is on disk.
     pub(crate) fn ending(&self) -> Option<Ending> {
