@@ -139,7 +139,7 @@ async fn serve(config: Arc<Config<NamesrvConfig>>, logging: Logging) -> Result<(
         match ending {
             None => return Ok(()),
             Some(Ending::Failed(reason)) => return Err(reason),
-            // The name server has replaced its Raft log, and restarts to rejoin as a new member.
+            // The name server has replaced its Raft log, and restarts to rejoin.
             Some(Ending::Renewed(_)) => {}
         }
     }

@@ -375,9 +375,7 @@ fn a_name_server_whose_store_was_restored_rejoins() {
     let log = log_file(&servers[follower].folder, follower);
     let snapshot = std::fs::read(&log).unwrap();
     elect_first(&servers);
-    WAIT.until("the follower has the election", || {
-        report(&servers[follower..=follower], 0, (0, 0), None).0 > 0
-    });
+    wait_for_election(&servers[follower]);
     let folder = servers.remove(follower).stop();
     std::fs::write(log, snapshot).unwrap();
     servers.insert(
@@ -385,32 +383,70 @@ fn a_name_server_whose_store_was_restored_rejoins() {
         start(folder, &list, follower as u64, &addrs[follower]),
     );
     rejoined(&servers, follower, "has an older store");
-    WAIT.until("it has the election again", || {
-        report(&servers[follower..=follower], 0, (0, 0), None).0 > 0
+    wait_for_election(&servers[follower]);
+}
+
+/// n0 and n1 get older logs back, and elect a leader. Returns them, and the folder of n2, which has the later history.
+fn restored_majority(
+    restarts_since_copy: usize,
+) -> (String, Vec<String>, Vec<NameServer>, TempDir) {
+    let (list, addrs, mut servers) = formed_group();
+    let logs = [0, 1].map(|index| log_file(&servers[index].folder, index));
+    let copies = logs.each_ref().map(|log| std::fs::read(log).unwrap());
+    let stop_all =
+        |servers: Vec<NameServer>| Vec::from_iter(servers.into_iter().map(NameServer::stop));
+    let start_again = |folders: Vec<TempDir>| {
+        let folders = folders.into_iter().enumerate();
+        let servers = Vec::from_iter(
+            folders.map(|(index, folder)| start(folder, &list, index as u64, &addrs[index])),
+        );
+        leader(&servers);
+        servers
+    };
+    for _ in 0..restarts_since_copy {
+        servers = start_again(stop_all(servers));
+    }
+    elect_first(&servers);
+    wait_for_election(&servers[2]);
+    let mut folders = stop_all(servers);
+    let intact = folders.remove(2);
+    for (log, copy) in logs.iter().zip(copies) {
+        std::fs::write(log, copy).unwrap();
+    }
+    let servers = start_again(folders);
+    (list, addrs, servers, intact)
+}
+
+fn wait_for_election(server: &NameServer) {
+    WAIT.until("it has the election", || {
+        report(std::slice::from_ref(server), 0, (0, 0), None).0 > 0
     });
 }
 
 #[test]
-fn a_name_server_rejoins_if_the_restored_majority_lacks_its_committed_entries() {
-    let (list, addrs, mut servers) = formed_group();
-    let logs = [0, 1].map(|index| log_file(&servers[index].folder, index));
-    let snapshots = logs.each_ref().map(|log| std::fs::read(log).unwrap());
-    elect_first(&servers);
-    WAIT.until("the third has the election", || {
-        report(&servers[2..], 0, (0, 0), None).0 > 0
-    });
-    let intact = servers.remove(2).stop();
-    let folders = Vec::from_iter(servers.drain(..).map(NameServer::stop));
-    for (index, folder) in folders.into_iter().enumerate() {
-        std::fs::write(&logs[index], &snapshots[index]).unwrap();
-        servers.push(start(folder, &list, index as u64, &addrs[index]));
-    }
-    leader(&servers);
-
+fn a_name_server_follows_a_restored_majority_that_lacks_its_committed_entries() {
+    let (list, addrs, mut servers, intact) = restored_majority(0);
     servers.push(start(intact, &list, 2, &addrs[2]));
-    rejoined(&servers, 2, "has committed changes that its leader lacks");
+    let member = rejoined(&servers, 2, "has committed changes that its leader lacks");
+    assert_eq!(member, "2");
     servers.remove(0);
     elect_first(&servers);
+}
+
+#[test]
+fn a_restored_name_server_keeps_its_vote_when_it_follows_the_intact_one() {
+    // Each restart begins a term, so n2's log is newer than what the restored pair goes on to write.
+    let (list, addrs, mut servers, intact) = restored_majority(5);
+    elect_first(&servers);
+    wait_for_election(&servers[0]);
+    // Without n1, only n2 can win the next election, and it needs n0 for each commit.
+    servers.truncate(1);
+    let restored = servers.remove(0).stop();
+    servers.push(start(restored, &list, 0, &addrs[0]));
+    servers.push(start(intact, &list, 2, &addrs[2]));
+    let member = rejoined(&servers, 0, "has committed changes that its leader lacks");
+    assert_eq!(member, "0");
+    wait_for_election(&servers[0]);
 }
 
 fn log_file(folder: &TempDir, index: usize) -> std::path::PathBuf {

@@ -66,6 +66,14 @@ impl Record {
     }
 }
 
+/// Where a log holds a committed entry that the leader lacks. Raft rules that out, unless most members have been
+/// restored from older disks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Conflict {
+    InEntries,
+    InSnapshot,
+}
+
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Content {
     pub(super) owner: Option<(u64, ServerIdentity)>,
@@ -106,15 +114,15 @@ impl Content {
         self.snapshot.as_ref()?.0.last_log_id
     }
 
-    /// Whether a different entry is known to be committed at the index of `id`.
-    pub(super) fn contradicts_committed(&self, id: LogId<u64>) -> bool {
+    /// Where this log has committed a different entry at the index of `id`, if it has.
+    pub(super) fn conflict_with(&self, id: LogId<u64>) -> Option<Conflict> {
         let is_up_to = |last: Option<LogId<u64>>| last.is_some_and(|last| id.index <= last.index);
         if is_up_to(self.snapshot_end()) {
             // A snapshot keeps only the id of its last entry, but ids rise along a log.
-            return Some(id) > self.snapshot_end();
+            return (Some(id) > self.snapshot_end()).then_some(Conflict::InSnapshot);
         }
-        let entry = self.entries.get(&id.index);
-        is_up_to(self.committed) && entry.is_some_and(|entry| entry.log_id != id)
+        let entry = self.entries.get(&id.index)?;
+        (is_up_to(self.committed) && entry.log_id != id).then_some(Conflict::InEntries)
     }
 
     /// Whether the log or snapshot holds a catalog whose brokers use access control.
@@ -320,9 +328,23 @@ impl Log {
     /// Replaces the file with an empty log that belongs to `raft_id`. The name server uses that id from its next start
     /// on. All later writes to this `Log` fail.
     pub(super) fn reset_for_new_raft_id(&self, raft_id: u64) -> io::Result<()> {
+        self.replace_and_close(|_| vec![Record::Owner(raft_id, ServerIdentity::new())])
+    }
+
+    /// From the next start on, the entries after the snapshot are not applied until a leader commits them, so the
+    /// leader may replace them. All later writes to this `Log` fail.
+    pub(super) fn forget_commit_index(&self) -> io::Result<()> {
+        self.replace_and_close(|content| {
+            let mut records = content.records();
+            records.retain(|record| !matches!(record, Record::Committed(_)));
+            records
+        })
+    }
+
+    fn replace_and_close(&self, records: impl FnOnce(&Content) -> Vec<Record>) -> io::Result<()> {
         let mut writer = self.writer.lock();
-        writer.replace(&[Record::Owner(raft_id, ServerIdentity::new())])?;
-        writer.failure = Some("the log belongs to a new member".to_owned());
+        writer.replace(&self.read(records))?;
+        writer.failure = Some("the log is replaced for the next start".to_owned());
         // Unlock explicitly: tasks of the stopped name server may keep this `Log` alive for a while.
         writer.folder.unlock();
         Ok(())

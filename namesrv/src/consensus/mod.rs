@@ -95,7 +95,7 @@ pub enum Ending {
     /// An operator must intervene.
     #[error("{0}")]
     Failed(String),
-    /// The name server has started a new log, and only needs a restart.
+    /// The name server has replaced its log, and only needs a restart.
     #[error("{0}")]
     Renewed(String),
 }

@@ -1,5 +1,6 @@
 //! Lets a name server *renew* a lost or outdated Raft log: it starts an empty log as a new
-//! [incarnation](ServerId::new_incarnation). `membership` describes how the leader then admits it.
+//! [incarnation](ServerId::new_incarnation). `membership` describes how the leader then admits it. A log whose
+//! committed entries conflict with the leader's only forgets its commit index.
 //!
 //! A name server learns from the leader that it must rejoin: `check_slot` examines the leader's `Hello`, and
 //! `check_log` each append request and snapshot. Their callers set `rejoin_reason`, which wakes `renew_when_needed`.
@@ -10,19 +11,18 @@ use std::fmt;
 
 use openraft::{LogId, LogIdOptionExt, StoredMembership, Vote};
 
-use super::log::Content;
+use super::log::{Conflict, Content};
 use super::network::Hello;
 use super::peers::ServerId;
 use super::{Consensus, Ending, ServerIdentity};
 
-/// Why a member must not vote any more.
+/// Why a member cannot go on with its log as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RejoinReason {
     LostLog,
     OutdatedLog,
     Replaced,
-    /// Raft cannot undo a committed entry, so this member cannot follow a leader that lacks one.
-    DivergedLog,
+    DivergedLog(Conflict),
 }
 
 impl fmt::Display for RejoinReason {
@@ -31,8 +31,8 @@ impl fmt::Display for RejoinReason {
             Self::LostLog => "has lost its store",
             Self::OutdatedLog => "has an older store than it had before, as after a restore",
             Self::Replaced => "has the store of a member that was replaced",
-            Self::DivergedLog => {
-                "has committed changes that its leader lacks, as after a restore of the other name servers"
+            Self::DivergedLog(_) => {
+                "has committed changes that its leader lacks, as after a restore of most name servers"
             }
         })
     }
@@ -87,8 +87,8 @@ impl Consensus {
                 return Some(RejoinReason::OutdatedLog);
             }
             leader_entries
-                .any(|id| content.contradicts_committed(id))
-                .then_some(RejoinReason::DivergedLog)
+                .find_map(|id| content.conflict_with(id))
+                .map(RejoinReason::DivergedLog)
         })
     }
 
@@ -101,6 +101,16 @@ impl Consensus {
             .ok()
             .and_then(|cause| *cause);
         let (id, cause) = (self.id, cause.unwrap_or(RejoinReason::LostLog));
+        // Several members can have such a conflict at once. They keep their Raft ids, because the leader needs a
+        // majority of the old ids to admit a new one.
+        if cause == RejoinReason::DivergedLog(Conflict::InEntries) {
+            return match self.log.forget_commit_index() {
+                Ok(()) => Ending::Renewed(format!(
+                    "name server {id} {cause}, and takes the leader's changes instead when it starts again"
+                )),
+                Err(error) => Ending::storage_failure(error),
+            };
+        }
         let Some(new_raft_id) = id.new_incarnation() else {
             return Ending::Failed(format!(
                 "{id} {cause}: give it an unused controllerDLegerSelfId with fewer than ten digits"

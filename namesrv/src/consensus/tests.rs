@@ -19,7 +19,7 @@ use serde_json::json;
 use super::Types;
 use super::compaction::{Compaction, CompactionPlanner};
 use super::disk::{Folder, LogFile};
-use super::log::{Content, IfDamaged, Log, LogError, Record};
+use super::log::{Conflict, Content, IfDamaged, Log, LogError, Record};
 use super::payload::{AnyCommand, CommittedState};
 use super::storage::{StateMachine, Storage};
 
@@ -303,16 +303,22 @@ fn snapshot(index: u64) -> Record {
 }
 
 #[test]
-fn only_another_entry_at_a_committed_index_is_a_contradiction() {
+fn only_another_entry_at_a_committed_index_is_a_conflict() {
     let mut content = Content::default();
     let committed = Record::Committed(Some(log_id(3)));
     for record in [snapshot(2), entry(3), entry(4), committed] {
         content.apply(record);
     }
-    for index in 1..=5 {
-        assert!(!content.contradicts_committed(log_id(index)));
+    for (index, conflict) in [
+        (1, Some(Conflict::InSnapshot)),
+        (2, Some(Conflict::InSnapshot)),
+        (3, Some(Conflict::InEntries)),
+        (4, None),
+        (5, None),
+    ] {
+        assert_eq!(content.conflict_with(log_id(index)), None);
         let of_later_leader = LogId::new(CommittedLeaderId::new(2, 0), index);
-        assert_eq!(content.contradicts_committed(of_later_leader), index <= 3);
+        assert_eq!(content.conflict_with(of_later_leader), conflict);
     }
 }
 
