@@ -357,8 +357,8 @@ async fn check_records_and_subscriptions(
                 Severity::Error,
                 "mixed subscriptions",
                 format!("group {group} at {}: {}", address.addr, ids.join(", ")),
-                "the broker filters by one subscription for all members, so messages of the others are lost to the \
-                 group",
+                "if their topics differ, messages may wait. If their filters differ, the broker uses one for all \
+                 members, and what that drops is lost to the group",
                 "give all members the same topics and expressions, or different groups",
             )
             .with_group(&group));
