@@ -46,7 +46,15 @@ class ElectedSet(ABC):
         return len(re.findall(r"(?m)^InSyncReplica.*alive=true", self.admin("getSyncStateSet -b broker-a"))) == len(MACHINES)
 
     def master(self) -> int:
-        return int(re.findall(r"MasterAddr\s+10.0.0.(\d)", self.admin("getSyncStateSet -b broker-a"))[0])
+        """Waits for an answer, because the name servers may be electing their leader after a fault."""
+        found: list[str] = []
+
+        def is_named() -> bool:
+            found.extend(re.findall(r"MasterAddr\s+10.0.0.(\d)", self.admin("getSyncStateSet -b broker-a")))
+            return bool(found)
+
+        wait_until("a master", is_named)
+        return int(found[0])
 
 
 class MiniMq(ElectedSet):
