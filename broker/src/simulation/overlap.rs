@@ -81,12 +81,13 @@ fn go_on_without_one(world: &mut World) {
 
 /// Whether a power cut has left no candidate sure of the end of its log. The candidates are the running members of the
 /// in-sync set. If the member that is down was elected after the cut, it is alone in that set, and the candidates are
-/// the other two members.
+/// those of the other two members whose logs reach the last confirmed record.
 fn only_doubtful_logs_are_left(set: &SimulatedSet) -> bool {
     let in_sync = set.committed().in_sync;
     let running = set.hosts.iter().filter(|host| host.is_up());
-    let (in_sync_hosts, others): (Vec<_>, Vec<_>) =
+    let (in_sync_hosts, mut others): (Vec<_>, Vec<_>) =
         running.partition(|host| in_sync.contains(&(host.id as i64)));
+    others.retain(|host| host.broker().log.end() >= set.audit.position());
     let candidates = if in_sync_hosts.is_empty() {
         others
     } else {
