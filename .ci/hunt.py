@@ -64,8 +64,8 @@ class Wanted:
 
 SIMULATIONS = [
     Wanted(Target(ROOT / "broker"), r"^simulation::whole_", Kind.SIMULATION),
-    # These check that their schedules together have had enough elections.
-    Wanted(Target(ROOT / "broker"), r"^ha::simulated_", Kind.SIMULATION, first_batch=50),
+    # These check that their schedules together have had enough elections. Other tests of their modules take no seeds.
+    Wanted(Target(ROOT / "broker"), r"^ha::simulated_\w+::(nothing_acknowledged|elected_masters)", Kind.SIMULATION, first_batch=50),
     Wanted(Target(ROOT / "client", "client"), r"^seeded::every_", Kind.REAL_TIME, first_batch=10),
 ]
 
