@@ -54,6 +54,8 @@ struct Disk {
     log: MemoryLog,
     /// Length of the log that survives a power cut.
     flushed: usize,
+    /// Length of the log that this broker knows to be confirmed. A new master must have the rest confirmed again.
+    high_watermark: i64,
     /// Whether messages that the broker acknowledged may be missing.
     may_lack_messages: bool,
     newest_seen_epoch: i64,
@@ -388,7 +390,8 @@ impl World {
         broker.disk.log.0.borrow_mut().max_entries = usize::MAX;
         broker.is_master = true;
         broker.in_sync.start_as_master(&sync_inputs);
-        broker.in_sync.resume(sync_inputs.end, &sync_inputs);
+        let high_watermark = broker.disk.high_watermark.min(sync_inputs.end);
+        broker.in_sync.resume(high_watermark, &sync_inputs);
         let kept = common_prefix_len(&self.acknowledged, &broker.disk.log.0.borrow().entries);
         // The new master may lack messages. It can have been elected only because all in-sync brokers lack some, so
         // this loss is allowed: reduce the expectations to its log.
@@ -432,6 +435,8 @@ impl World {
             return;
         }
         master.in_sync.update(&sync_inputs);
+        let confirmed = master.in_sync.confirmed_limit(self.min_in_sync);
+        master.disk.high_watermark = confirmed.unwrap_or(sync_inputs.end);
         let copied = master.in_sync.replicated_offset(self.min_in_sync) as usize;
         for (end, request) in master.waiting.extract_if(.., |(end, _)| *end <= copied) {
             let log = &master.disk.log.0.borrow().entries[..end];
@@ -497,6 +502,7 @@ impl World {
         slave_log.0.borrow_mut().confirmed = confirmed.map(|confirmed| confirmed as usize);
         let slave = &mut self.brokers[id];
         slave.admitted_in_epoch = Some(epoch);
+        slave.disk.high_watermark = confirmed.unwrap_or(end as i64);
         // A slave that has caught up has recovered from its power cut.
         slave.disk.may_lack_messages &= end < source.len();
         slave.role_machine.grant_lease(self.time + LEASE);
