@@ -73,8 +73,7 @@ impl Epoch {
 }
 
 /// The last of `epochs` that a log which ends at `end` has reached.
-#[must_use]
-pub fn last_reached_epoch(epochs: &[Epoch], end: PhysicalOffset) -> Option<&Epoch> {
+pub(crate) fn last_reached_epoch(epochs: &[Epoch], end: PhysicalOffset) -> Option<&Epoch> {
     epochs.iter().rfind(|epoch| epoch.is_reached_at(end))
 }
 

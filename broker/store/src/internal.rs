@@ -5,7 +5,6 @@ pub use crate::commit_log::resync::{first_intact_run, intact_len, next_intact_re
 pub use crate::consume_queue::usage::QueueUsage;
 pub use crate::counters::checks::CheckCounters;
 pub use crate::damage::list::{DamageState, DamagedPart};
-pub use crate::epochs::last_reached_epoch;
 pub use crate::heap::release_free_memory;
 pub use crate::io::simulated::{disk_after_kill, disk_with_file_limit, disk_without_threads};
 pub use crate::log_store::truncation::QuarantineKind;
@@ -36,9 +35,16 @@ use bytes::Bytes;
 use crate::append::message::{AppendMessage, AppendOutcome};
 use crate::append::{Appended, Author, Notify};
 use crate::backup::Restoring;
+use crate::epochs::{self, Epoch};
 use crate::error::{Refusal, ReplicaError, StoreError};
 use crate::offset::PhysicalOffset;
 use crate::store::Store;
+
+/// The epoch by which a log that ends at `end` is ranked. See [`EpochsContent::last_epoch`](crate::EpochsContent).
+#[must_use]
+pub fn last_reached_epoch(epochs: &[Epoch], end: PhysicalOffset) -> Option<&Epoch> {
+    epochs::last_reached_epoch(epochs, end)
+}
 use crate::verify::StoreReader;
 
 #[must_use]
