@@ -39,13 +39,13 @@ use crate::epochs::{self, Epoch};
 use crate::error::{Refusal, ReplicaError, StoreError};
 use crate::offset::PhysicalOffset;
 use crate::store::Store;
+use crate::verify::StoreReader;
 
 /// The epoch by which a log that ends at `end` is ranked. See [`EpochsContent::last_epoch`](crate::EpochsContent).
 #[must_use]
 pub fn last_reached_epoch(epochs: &[Epoch], end: PhysicalOffset) -> Option<&Epoch> {
     epochs::last_reached_epoch(epochs, end)
 }
-use crate::verify::StoreReader;
 
 #[must_use]
 pub fn check_counters(store: &Store) -> &CheckCounters {
