@@ -663,7 +663,7 @@ fn members(lab: &Lab, book: &mut Book, first: &str) {
     book.take(Kept::OnlyLoose(&["#"]), &["status", "statsAll"]);
     let mixed = [
         "ERROR mixed subscriptions: group SnapMixCG",
-        "  why:    the broker filters",
+        "  why:    if their topics differ",
     ];
     book.take(Kept::Only(&mixed), &["clusterDiagnose"]);
     let line = "resetOffsetByTime -g SnapCG -t Snap -s now";
