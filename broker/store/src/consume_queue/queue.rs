@@ -263,6 +263,11 @@ impl ConsumeQueue {
                 .store(record.physical_offset.get(), Ordering::Release);
         }
         if queue_offset > writer.next || writer.empty {
+            // If all earlier messages have expired, the queue begins after the gap. Fillers at its start would hide
+            // the archive's messages at those offsets.
+            if self.stored_min() == writer.next {
+                self.min.store(queue_offset, Ordering::Release);
+            }
             self.pad(&mut writer, queue_offset, when_full)?;
         }
         let entry = self.entry_for(&mut writer, record, bit_map);

@@ -345,6 +345,18 @@ fn missing_entries_become_filler_so_that_offsets_do_not_change() {
     fill(&queues, 17..18);
 }
 
+/// A power cut has lost the entries 3 and 4, and retention had already deleted their records.
+#[test]
+fn a_queue_does_not_begin_with_the_fillers_that_follow_its_expired_messages() {
+    let folder = tempfile::tempdir().unwrap();
+    let queues = loaded(&small_config(folder.path()));
+    fill(&queues, 0..3);
+    queues.raise_min(500).unwrap();
+    fill(&queues, 5..6);
+    let queue = queues.get("t", 0).unwrap();
+    assert_eq!((queue.min_offset(), queue.max_offset()), (5, 6));
+}
+
 #[test]
 fn truncation_removes_entries_beyond_the_end_of_the_log_and_their_bytes() {
     let folder = tempfile::tempdir().unwrap();
