@@ -51,7 +51,7 @@ pub(crate) const LEASE: Duration = Duration::from_secs(6);
 pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(1);
 
 /// Kept below the 3 s send timeout of RocketMQ's producers.
-const DEFAULT_MASTER_WAIT: Duration = Duration::from_millis(2_500);
+pub(crate) const DEFAULT_MASTER_WAIT: Duration = Duration::from_millis(2_500);
 
 /// Reads a duration in ms from an environment variable that tests set. Always `None` in a release build.
 fn test_override(variable: &str, description: &str) -> Option<Duration> {

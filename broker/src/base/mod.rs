@@ -17,9 +17,9 @@ mod start_error;
 pub(crate) mod time;
 
 pub(crate) use blocking::{block_on, in_new_thread, in_thread, may_block};
-#[cfg(test)]
-pub(crate) use environment::LEASE;
 pub(crate) use environment::SHORT_LEASE;
+#[cfg(test)]
+pub(crate) use environment::{DEFAULT_MASTER_WAIT, LEASE};
 pub use environment::{Environment, Timings};
 pub(crate) use hash_map::HashMap;
 pub use identity::Identity;

@@ -13,6 +13,7 @@ use minimq_protocol::header::{
 use minimq_protocol::{Command, name, perm};
 use tokio::sync::RwLock;
 
+use crate::base::DEFAULT_MASTER_WAIT;
 use crate::simulation::client::Client;
 use crate::simulation::host::START_MS;
 use crate::simulation::model::{
@@ -142,10 +143,12 @@ impl Client {
         let removal = &mut self.model.get().removals[index];
         // A forwarded deletion that got no answer may still take effect later, so record a later end time. With a
         // catalog, a new master may hold the request until it has loaded the catalog. Without one, the request may
-        // reach the master one simulation tick after the slave has failed.
+        // reach the master one simulation tick after the slave has failed, behind sends that wait for slaves.
         let max_delay_ms = match outcome {
             Outcome::Unknown if is_forwarded && self.scenario.has_catalog => CATALOG_WAIT_MS,
-            Outcome::Unknown if is_forwarded => QUIET_TICK.as_millis() as i64,
+            Outcome::Unknown if is_forwarded => {
+                (QUIET_TICK + DEFAULT_MASTER_WAIT).as_millis() as i64
+            }
             _ => 0,
         };
         removal.answered_ms = Some(now_ms() + max_delay_ms);
