@@ -27,7 +27,7 @@ pub(super) enum Server {
 impl Server {
     pub(super) const ALL: [Self; 4] = [Self::NamesA, Self::NamesB, Self::BrokerA, Self::BrokerB];
     pub(super) const NAME_SERVERS: [Self; 2] = [Self::NamesA, Self::NamesB];
-    const BROKERS: [Self; 2] = [Self::BrokerA, Self::BrokerB];
+    pub(super) const BROKERS: [Self; 2] = [Self::BrokerA, Self::BrokerB];
 
     fn name(self) -> String {
         format!("{self:?}")

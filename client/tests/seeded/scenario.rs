@@ -20,6 +20,8 @@ pub(super) const LONG_JOB: Duration = ms(3500);
 const MAX_LONG_JOBS: usize = 2;
 /// Longer than all jobs together.
 const LONG_DRAIN: Duration = ms(20_000);
+/// A producer probes a hung broker every 3 s. Until the next probe, it would see no way around the other broker.
+const UNTIL_NEXT_PROBE: Duration = ms(3500);
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -182,6 +184,7 @@ impl Scenario {
             steps: Vec::new(),
             seats: [Presence::Absent; SEATS],
             hung: None,
+            last_hung_broker: None,
         };
         author.open();
         for _ in 0..5 + author.random.below(5) {
@@ -217,6 +220,7 @@ struct Author {
     steps: Vec<Step>,
     seats: [Presence; SEATS],
     hung: Option<Server>,
+    last_hung_broker: Option<Server>,
 }
 
 impl Author {
@@ -245,6 +249,12 @@ impl Author {
         } else {
             let server = *self.random.one_of(&Server::ALL);
             self.hung = Some(server);
+            if Server::BROKERS.contains(&server) {
+                let previous = self.last_hung_broker.replace(server);
+                if previous.is_some_and(|previous| previous != server) {
+                    self.steps.push(Step::Pause(UNTIL_NEXT_PROBE));
+                }
+            }
             // Otherwise one send could meet two hung servers, one after the other.
             self.steps.extend([Step::AwaitSends, Step::Hang(server)]);
         }
