@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use minimq_protocol::code::request::UPDATE_CONSUMER_OFFSET;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
     GetEarliestMsgStoretimeRequest, GetEarliestMsgStoretimeResponse, GetMaxOffsetRequest,
@@ -18,7 +19,7 @@ use crate::base::Refusal;
 use crate::consume::positions::{CommitKind, GroupQueue, Lookup};
 use crate::services::Broker;
 
-use super::context::{Handled, PendingResponse, RequestContext, success};
+use super::context::{Handled, PendingResponse, RequestContext, success, was_forwarded};
 use super::reset::seek;
 
 pub(crate) fn update(cx: &mut RequestContext<'_, '_>, request: &Command) -> Result<(), Refusal> {
@@ -39,10 +40,34 @@ fn commit_kind(request: &Command) -> CommitKind {
     // RocketMQ's Go client never awaits the answer, but does not flag its commits as one-way.
     if request.is_oneway() || request.language == Language::Go {
         CommitKind::Unconfirmed
-    } else if request.ext.contains(BY_CONSUMER_FIELD) {
+    } else if has_consumer_mark(request) {
         CommitKind::ConfirmedByConsumer
     } else {
         CommitKind::Confirmed
+    }
+}
+
+/// `ext.contains` would miss the empty value that `mark_consumer_commit` sets.
+fn has_consumer_mark(request: &Command) -> bool {
+    request.ext.iter().any(|(key, _)| key == BY_CONSUMER_FIELD)
+}
+
+/// Prepares a request for forwarding. The master learns neither that a commit was one-way nor what its sender has
+/// pulled. Without the mark, it would take a consumer's outdated offset for an operator's choice.
+pub(super) fn mark_consumer_commit(cx: &RequestContext<'_, '_>, request: Command) -> Command {
+    let is_by_consumer = |header: UpdateConsumerOffsetRequest<'_>| {
+        let queue = GroupQueue::new(header.consumer_group, header.topic, header.queue_id);
+        let positions = &cx.broker.positions;
+        !positions.is_by_operator(&cx.session.reads, queue, commit_kind(&request))
+    };
+    if request.code == UPDATE_CONSUMER_OFFSET
+        && !has_consumer_mark(&request)
+        && request.header().is_ok_and(is_by_consumer)
+    {
+        // An empty value leaves the client's signature valid.
+        request.with_ext(BY_CONSUMER_FIELD, "")
+    } else {
+        request
     }
 }
 
@@ -64,7 +89,10 @@ pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) -> Result
     let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);
     let queue = GroupQueue::new(group, topic, queue_id);
     let positions = &cx.broker.positions;
-    positions.record_query(&mut cx.session.reads, queue);
+    // All clients of a slave share its connection, so one client's query says nothing about the next commit there.
+    if !was_forwarded(&request) {
+        positions.record_query(&mut cx.session.reads, queue);
+    }
     let Some(offset @ 0..) = positions.committed(group, topic, queue_id) else {
         return cx.run_blocking(request, query_without_offset);
     };

@@ -220,6 +220,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         code if Trait::Forwarded.applies_to(code)
             && cx.session.forwarded.should_forward(cx.broker) =>
         {
+            let command = offsets::mark_consumer_commit(cx, command);
             cx.session.forwarded.push(command);
             Ok(())
         }

@@ -12,8 +12,11 @@ use minimq_store::io::SimulatedDisk;
 use minimq_test_servers::LocalCluster;
 use minimq_testkit::wait::until_async;
 
+use super::in_sync::in_sync;
 use super::journal::{delete_topic, done};
 use super::low_watermarks::purge;
+use super::promotion::elect;
+use super::replication::{NameServer, SLAVE};
 use super::support::wire::{Consumer, Pull, Send, Wire, number, ok};
 use super::support::{Harness, START_MS, manual_time};
 
@@ -454,6 +457,60 @@ async fn an_offset_of_a_deleted_topic_is_not_believed_from_a_consumer_that_was_e
         (MOVED, 1)
     );
     assert_eq!(offsets(&broker).await[0], 1);
+}
+
+/// A former master, two connections whose requests it forwards, and the new master. The first connection has pulled
+/// from queue 0.
+async fn handed_over(name_server: &str) -> (Harness, [Wire; 2], Harness) {
+    let former = with_old_topic(Harness::start(&[name_server]).await).await;
+    let master = Harness::start(&[SLAVE[0], SLAVE[1], name_server]).await;
+    in_sync(&former, 1).await;
+    let (mut puller, mut other) = (former.connect().await, former.connect().await);
+    pull(&mut puller, 1, None).await;
+    ok(&other.call(&about(request::GET_MIN_OFFSET, 0)).await);
+    ok(&elect(&master, false).await);
+    (former, [puller, other], master)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forwarded_commit_of_a_consumer_is_not_taken_for_an_operators() {
+    let (_server, name_server) = NameServer::default().start();
+    let (_former, [mut wire, _], master) = handed_over(&name_server).await;
+    done(&master, delete_topic("T")).await;
+    master.create_topic("T", QUEUES).await;
+    send(&master, 5).await;
+
+    let commit_in = |queue_id: &str| confirmed_commit(3).with_ext("queueId", queue_id);
+    let (after_pull, mut one_way, by_tool) = (commit_in("0"), commit_in("1"), commit_in("2"));
+    one_way.mark_oneway();
+    ok(&wire.call(&after_pull).await);
+    wire.write(&one_way).await;
+    ok(&wire.call(&by_tool).await);
+    assert_eq!(offsets(&master).await, [0, 0, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forwarded_query_does_not_make_the_commit_of_another_consumer_believed() {
+    let (_server, name_server) = NameServer::default().start();
+    let (_former, [mut puller, mut other], master) = handed_over(&name_server).await;
+    done(&master, delete_topic("T")).await;
+    master.create_topic("T", QUEUES).await;
+    send(&master, 5).await;
+
+    query(&mut other, 0).await;
+    commit(&mut puller, 3).await;
+    assert_eq!(offsets(&master).await[0], 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forwarded_commit_of_a_consumer_does_not_undo_a_seek() {
+    let (_server, name_server) = NameServer::default().start();
+    let (_former, [mut wire, _], master) = handed_over(&name_server).await;
+    let _member = member(&master).await;
+    commit(&mut wire, 3).await;
+    done(&master, seek(0)).await;
+    commit(&mut wire, 3).await;
+    assert_eq!(offsets(&master).await, [1, 1, 1]);
 }
 
 /// A broker that has removed the offsets of T, and waits for `disk` before it deletes T's queues.

@@ -230,7 +230,7 @@ impl Positions {
     }
 
     /// Whether a commit comes from a tool, and not from a consumer.
-    pub(super) fn is_by_operator(
+    pub(crate) fn is_by_operator(
         &self,
         reads: &ConnectionReads,
         queue: GroupQueue<'_>,

@@ -165,7 +165,7 @@ fn refuse(requests: impl Iterator<Item = Command>, answers: &mut Answers<'_>) {
 
 /// Whether the request has the field `FORWARDED`. `ext.contains` cannot be used: the field's value is empty, and binary
 /// headers treat empty values as absent.
-fn was_forwarded(request: &Command) -> bool {
+pub(crate) fn was_forwarded(request: &Command) -> bool {
     request.ext.iter().any(|(key, _)| key == FORWARDED)
 }
 

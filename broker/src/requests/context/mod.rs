@@ -35,7 +35,7 @@ use crate::services::Broker;
 pub(crate) use admitted::AuthorizedRequest;
 pub(crate) use client_fields::unwrap_forwarded;
 pub(crate) use collected::{Planned, SendRequest, StoreBuffers, account_of};
-pub(crate) use forward::{ForwardQueue, may_leave_to_master};
+pub(crate) use forward::{ForwardQueue, may_leave_to_master, was_forwarded};
 pub(crate) use pending_queues::PendingQueues;
 pub(crate) use removal::Removal;
 pub(crate) use session::{RequestAfterSends, Session};
