@@ -157,19 +157,20 @@ impl Store {
             damage,
             delay_levels,
         ));
-        let checkpointer = Checkpointer::new(
+        let checkpointer = Arc::new(Checkpointer::new(
             config,
             Arc::clone(&queues),
             Arc::clone(&index),
             Arc::clone(&dispatcher),
             Arc::clone(log_store.checkpoint()),
             Arc::clone(&reader),
-        );
+        ));
         let cleaner = Cleaner::new(
             config,
             Arc::clone(&log),
             Arc::clone(&queues),
             Arc::clone(&index),
+            Arc::clone(&checkpointer),
             write_gate,
             clock,
         );
@@ -178,7 +179,7 @@ impl Store {
             queues,
             dispatcher,
             indexer,
-            checkpointer: Arc::new(checkpointer),
+            checkpointer,
             cleaner: Arc::new(cleaner),
             reader,
             pre_recovery,

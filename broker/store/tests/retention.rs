@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use minimq_store::internal::disk_warning;
-use minimq_store::io::{Disk, RealDisk, SimulatedDisk};
+use minimq_store::internal::{disk_warning, disk_without_threads, do_background_work};
+use minimq_store::io::{Disk, Operation, RealDisk, SimulatedDisk};
 use minimq_store::{
     Blocking, GetRequest, GetStatus, NoFilter, QueueOffset, Store, StoreClock, StoreConfig,
 };
 
-use crate::support::store::{LONG, wait_for_spare_after};
+use crate::support::store::{LONG, append, wait_for_spare_after};
 use crate::support::{message, small_config};
 
 const HOUR: i64 = 3_600_000;
@@ -183,6 +183,44 @@ fn an_expired_queue_keeps_its_offsets_until_an_administrator_deletes_it() {
     outcomes.clear();
     store.append_blocking(&[message("rare", 0, b"3", "")], &mut outcomes);
     assert_eq!(outcomes[0].as_ref().unwrap().queue_offset, QueueOffset(2));
+}
+
+/// A store without a checkpoint, whose next round deletes its first log file. That file has the only message of the
+/// topic `quiet`.
+fn store_with_unflushed_entries(config: &StoreConfig, disk: &SimulatedDisk) -> Store {
+    let (clock, time) = StoreClock::manual(jiff::Timestamp::now().as_millisecond());
+    let store = Store::open_on(config, Arc::new(disk.clone()), clock, |_| {}).unwrap();
+    append(&store, message("quiet", 0, b"only", ""));
+    while store.log().file_list().len() < 2 {
+        append(&store, message("t", 0, &[b'x'; 1_000], ""));
+    }
+    let writes_checkpoint = false;
+    do_background_work(&store, writes_checkpoint).unwrap();
+    store.log_store().flush().unwrap();
+    move_to(&time, 73, 4);
+    store
+}
+
+#[test]
+fn a_power_cut_after_retention_does_not_make_a_queue_give_out_its_offsets_again() {
+    let (disk, config) = (disk_without_threads(), config("/s".as_ref()));
+    let store = store_with_unflushed_entries(&config, &disk);
+    assert_eq!(store.cleaner().round().log_files, 1);
+    // Otherwise the power cut would bring the file back.
+    disk.sync_folder("/s/commitlog".as_ref()).unwrap();
+
+    let disk = Arc::new(disk.cut(|| false));
+    let store = Store::open_on(&config, disk, StoreClock::System, |_| {}).unwrap();
+    assert_eq!(store.reader().max_offset("quiet", 0), QueueOffset(1));
+}
+
+#[test]
+fn expired_files_are_deleted_although_the_queues_cannot_be_flushed() {
+    const NO_SPACE: i32 = 28;
+    let (disk, config) = (disk_without_threads(), config("/s".as_ref()));
+    let store = store_with_unflushed_entries(&config, &disk);
+    disk.fail(Operation::Write, "consumequeue", NO_SPACE);
+    assert_eq!(store.cleaner().round().log_files, 1);
 }
 
 #[test]

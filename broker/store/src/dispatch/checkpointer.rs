@@ -13,6 +13,7 @@ use crate::config::StoreConfig;
 use crate::consume_queue::ConsumeQueues;
 use crate::error::StoreError;
 use crate::index::Index;
+use crate::offset::PhysicalOffset;
 use crate::read::Reader;
 use crate::signal::Signal;
 
@@ -118,6 +119,14 @@ impl Checkpointer {
                 tracing::error!(%error, "consume queues or index cannot be flushed");
             }
         }
+    }
+
+    /// As [`Self::flush_all`], unless the checkpoint already covers the log below `offset`.
+    pub(crate) fn flush_below(&self, offset: PhysicalOffset) -> Result<(), StoreError> {
+        if self.checkpoint.content().dispatched_offset >= Some(offset.get()) {
+            return Ok(());
+        }
+        self.flush_all()
     }
 
     /// Syncs everything that is dispatched, and then writes the checkpoint.

@@ -21,6 +21,7 @@ use crate::commit_log::CommitLog;
 use crate::commit_log::folders::{bytes_above, bytes_below, used_percent};
 use crate::config::StoreConfig;
 use crate::consume_queue::ConsumeQueues;
+use crate::dispatch::checkpointer::Checkpointer;
 use crate::error::{Refusal, StoreError};
 use crate::gate::Gate;
 use crate::index::Index;
@@ -56,6 +57,7 @@ pub struct Cleaner {
     log: Arc<CommitLog>,
     queues: Arc<ConsumeQueues>,
     index: Arc<Index>,
+    checkpointer: Arc<Checkpointer>,
     gate: Arc<Gate>,
     clock: StoreClock,
     ages: RwLock<Option<Weak<dyn FileAges>>>,
@@ -115,6 +117,7 @@ impl Cleaner {
         log: Arc<CommitLog>,
         queues: Arc<ConsumeQueues>,
         index: Arc<Index>,
+        checkpointer: Arc<Checkpointer>,
         gate: Arc<Gate>,
         clock: StoreClock,
     ) -> Self {
@@ -123,6 +126,7 @@ impl Cleaner {
             log,
             queues,
             index,
+            checkpointer,
             gate,
             clock,
             ages: RwLock::default(),
@@ -367,6 +371,8 @@ impl Cleaner {
     fn delete_log_files(&self, early_count: usize) -> usize {
         let mut deleted = 0;
         while deleted < MAX_FILES_PER_ROUND {
+            // A flush can take long, so it must not come between the checks and the deletion.
+            self.flush_entries_of_oldest_file();
             let is_expired = self.is_expired(self.log.min_offset());
             if deleted >= early_count && !is_expired {
                 break;
@@ -418,6 +424,15 @@ impl Cleaner {
             }
         }
         deleted
+    }
+
+    /// Recovery cannot rebuild the queue entries of a deleted file. If a power cut lost them, their queues would give
+    /// the same offsets to new messages. A failure is only logged, because a full disk needs the deletion.
+    fn flush_entries_of_oldest_file(&self) {
+        let end = self.log.next_file_start(self.log.min_offset());
+        if let Err(error) = self.checkpointer.flush_below(end) {
+            tracing::warn!(%error, "consume queues or index cannot be flushed before old files are deleted");
+        }
     }
 
     /// Whether the log file that starts at `file` is older than the retention time. False if its age is unknown.
