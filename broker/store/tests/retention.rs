@@ -185,13 +185,16 @@ fn an_expired_queue_keeps_its_offsets_until_an_administrator_deletes_it() {
     assert_eq!(outcomes[0].as_ref().unwrap().queue_offset, QueueOffset(2));
 }
 
-/// A store without a checkpoint, whose next round deletes its first log file. That file has the only message of the
-/// topic `quiet`.
-fn store_with_unflushed_entries(config: &StoreConfig, disk: &SimulatedDisk) -> Store {
+/// A store with this many expired log files. The first has both messages of the topic `quiet`, and only the queue entry
+/// of the first message is on disk.
+fn store_with_unflushed_entries(config: &StoreConfig, disk: &SimulatedDisk, files: usize) -> Store {
     let (clock, time) = StoreClock::manual(jiff::Timestamp::now().as_millisecond());
     let store = Store::open_on(config, Arc::new(disk.clone()), clock, |_| {}).unwrap();
-    append(&store, message("quiet", 0, b"only", ""));
-    while store.log().file_list().len() < 2 {
+    for writes_checkpoint in [true, false] {
+        append(&store, message("quiet", 0, b"rare", ""));
+        do_background_work(&store, writes_checkpoint).unwrap();
+    }
+    while store.log().file_list().len() < files {
         append(&store, message("t", 0, &[b'x'; 1_000], ""));
     }
     let writes_checkpoint = false;
@@ -204,21 +207,31 @@ fn store_with_unflushed_entries(config: &StoreConfig, disk: &SimulatedDisk) -> S
 #[test]
 fn a_power_cut_after_retention_does_not_make_a_queue_give_out_its_offsets_again() {
     let (disk, config) = (disk_without_threads(), config("/s".as_ref()));
-    let store = store_with_unflushed_entries(&config, &disk);
+    let store = store_with_unflushed_entries(&config, &disk, 2);
     assert_eq!(store.cleaner().round().log_files, 1);
     // Otherwise the power cut would bring the file back.
     disk.sync_folder("/s/commitlog".as_ref()).unwrap();
 
     let disk = Arc::new(disk.cut(|| false));
     let store = Store::open_on(&config, disk, StoreClock::System, |_| {}).unwrap();
-    assert_eq!(store.reader().max_offset("quiet", 0), QueueOffset(1));
+    assert_eq!(store.reader().max_offset("quiet", 0), QueueOffset(2));
+}
+
+#[test]
+fn retention_writes_no_checkpoint_for_the_only_log_file() {
+    let (disk, config) = (disk_without_threads(), config("/s".as_ref()));
+    let store = store_with_unflushed_entries(&config, &disk, 1);
+    let checkpoint = || store.log_store().checkpoint().content();
+    let before = checkpoint();
+    assert_eq!(store.cleaner().round().log_files, 0);
+    assert_eq!(checkpoint(), before);
 }
 
 #[test]
 fn expired_files_are_deleted_although_the_queues_cannot_be_flushed() {
     const NO_SPACE: i32 = 28;
     let (disk, config) = (disk_without_threads(), config("/s".as_ref()));
-    let store = store_with_unflushed_entries(&config, &disk);
+    let store = store_with_unflushed_entries(&config, &disk, 2);
     disk.fail(Operation::Write, "consumequeue", NO_SPACE);
     assert_eq!(store.cleaner().round().log_files, 1);
 }

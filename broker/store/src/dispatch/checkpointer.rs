@@ -121,7 +121,7 @@ impl Checkpointer {
         }
     }
 
-    /// As [`Self::flush_all`], unless the checkpoint already covers the log below `offset`.
+    /// As [`Self::flush_all`], unless the entries of the log below `offset` are already on disk.
     pub(crate) fn flush_below(&self, offset: PhysicalOffset) -> Result<(), StoreError> {
         if self.checkpoint.content().dispatched_offset >= Some(offset.get()) {
             return Ok(());

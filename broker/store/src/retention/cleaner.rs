@@ -371,7 +371,7 @@ impl Cleaner {
     fn delete_log_files(&self, early_count: usize) -> usize {
         let mut deleted = 0;
         while deleted < MAX_FILES_PER_ROUND {
-            // A flush can take long, so it must not come between the checks and the deletion.
+            // Flush before the checks, because `kept_from` may change during a slow flush.
             self.flush_entries_of_oldest_file();
             let is_expired = self.is_expired(self.log.min_offset());
             if deleted >= early_count && !is_expired {
@@ -426,11 +426,12 @@ impl Cleaner {
         deleted
     }
 
-    /// Recovery cannot rebuild the queue entries of a deleted file. If a power cut lost them, their queues would give
+    /// Recovery cannot rebuild the queue entries of a deleted file. If a power cut lost them, their queues could give
     /// the same offsets to new messages. A failure is only logged, because a full disk needs the deletion.
     fn flush_entries_of_oldest_file(&self) {
         let end = self.log.next_file_start(self.log.min_offset());
-        if let Err(error) = self.checkpointer.flush_below(end) {
+        let is_last_file = end > self.log.max_offset();
+        if !is_last_file && let Err(error) = self.checkpointer.flush_below(end) {
             tracing::warn!(%error, "consume queues or index cannot be flushed before old files are deleted");
         }
     }
