@@ -27,7 +27,7 @@ use super::copy::{CopyError, CopySession, TIMEOUT};
 use super::exchange::{ConnectionError, send};
 use super::frame::{Frame, MasterLog};
 use super::join::JoinError;
-use super::master::MasterAddresses;
+use super::master::{MasterAddresses, ReplicationError};
 use super::range::{CopyStart, LogBounds, LogMismatch};
 use super::{Replication, blocking, epochs_of, range};
 
@@ -307,14 +307,12 @@ impl Follower<'_> {
     }
 
     fn report_error(&mut self, problem: String, needs_operator: bool) {
-        self.replication
-            .master
-            .needs_operator
-            .store(needs_operator, std::sync::atomic::Ordering::Relaxed);
         if self.replication.master.trouble().as_ref() != Some(&problem) {
-            self.replication
-                .master
-                .set_replication_error(Some(problem.clone()));
+            let error = ReplicationError {
+                reason: problem.clone(),
+                needs_operator,
+            };
+            self.replication.master.set_replication_error(Some(error));
             self.error_since = Instant::now();
             self.is_error_logged = false;
         }

@@ -1,6 +1,6 @@
 //! A slave's view of its master, which the replication tasks keep up to date.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
@@ -24,6 +24,14 @@ pub struct MasterAddresses {
     pub clients: String,
 }
 
+/// Why a slave does not copy its master's log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ReplicationError {
+    pub(super) reason: String,
+    /// Whether the error persists until an operator changes something.
+    pub(super) needs_operator: bool,
+}
+
 /// What a slave knows of its master.
 #[derive(Debug)]
 pub struct Master {
@@ -44,9 +52,7 @@ pub struct Master {
     /// The offset of the last record that arrived damaged, or −1.
     last_damaged_offset: AtomicI64,
     /// `Ok` if the slave is connected and its log is a prefix of the master's. `None` during the first attempt.
-    connection: watch::Sender<Option<Result<(), String>>>,
-    /// Whether the error in `connection` persists until an operator changes something.
-    pub(super) needs_operator: AtomicBool,
+    connection: watch::Sender<Option<Result<(), ReplicationError>>>,
     pub(super) progress: Progress,
     /// Stops the tasks that follow the master. Fires when this broker becomes master itself.
     pub(super) follow_token: Mutex<CancellationToken>,
@@ -78,7 +84,6 @@ impl Master {
             append_lock: tokio::sync::Mutex::default(),
             last_damaged_offset: AtomicI64::new(-1),
             connection: watch::Sender::new(None),
-            needs_operator: AtomicBool::new(false),
             progress: Progress::default(),
             follow_token: Mutex::default(),
             leaving: CancellationToken::new(),
@@ -184,7 +189,11 @@ impl Master {
 
     /// The error that currently stops replication, if any.
     pub fn trouble(&self) -> Option<String> {
-        self.connection.borrow().clone()?.err()
+        Some(self.connection.borrow().clone()?.err()?.reason)
+    }
+
+    pub(super) fn needs_operator(&self) -> bool {
+        matches!(&*self.connection.borrow(), Some(Err(error)) if error.needs_operator)
     }
 
     /// An error that needs no operator, such as an unreachable master, leaves the slave only degraded, because it can
@@ -192,10 +201,8 @@ impl Master {
     pub(crate) fn replication_problem(&self) -> Option<Problem> {
         let (impact, reason) = match self.connection.borrow().clone() {
             Some(Ok(())) => return None,
-            Some(Err(reason)) if self.needs_operator.load(Ordering::Relaxed) => {
-                (Impact::NotReady, reason)
-            }
-            Some(Err(reason)) => (Impact::Degraded, reason),
+            Some(Err(error)) if error.needs_operator => (Impact::NotReady, error.reason),
+            Some(Err(error)) => (Impact::Degraded, error.reason),
             None if self.places().is_none() => (Impact::Degraded, NO_MASTER.to_owned()),
             None => (
                 Impact::NotReady,
@@ -205,7 +212,7 @@ impl Master {
         Some(Problem::new(impact, ProblemKind::Replication, reason))
     }
 
-    pub(super) fn set_replication_error(&self, error: Option<String>) {
+    pub(super) fn set_replication_error(&self, error: Option<ReplicationError>) {
         self.connection
             .send_replace(Some(error.map_or(Ok(()), Err)));
         self.update_reachability();
@@ -264,12 +271,27 @@ mod tests {
             "the last master may come back"
         );
         assert!(!*discovered.watch_unreachable().borrow());
-        discovered.set_replication_error(Some("it does not answer".to_owned()));
+        discovered.set_replication_error(Some(ReplicationError {
+            reason: "it does not answer".to_owned(),
+            needs_operator: false,
+        }));
         assert!(*discovered.watch_unreachable().borrow());
 
         let configured = Master::new(Some("s:10912".into()));
         assert_eq!(configured.places(), places("s:10912", "s:10911"));
         configured.update_from_registration(&answer("m:2", "m:1"), "own:1");
         assert_eq!(configured.places(), places("s:10912", "m:1"));
+    }
+
+    #[test]
+    fn a_slave_that_copies_again_needs_no_operator() {
+        let master = Master::new(None);
+        master.set_replication_error(Some(ReplicationError {
+            reason: "it refuses this slave".to_owned(),
+            needs_operator: true,
+        }));
+        assert!(master.needs_operator());
+        master.set_replication_error(None);
+        assert!(!master.needs_operator());
     }
 }

@@ -1,6 +1,5 @@
 //! The state of replication for operators: `mqadmin haStatus` (`DefaultHAService` of RocketMQ 5.x) and metrics.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use minimq_protocol::body::{HaClientRuntimeInfo, HaConnectionRuntimeInfo, HaRuntimeInfo};
@@ -119,8 +118,7 @@ impl Replication {
         let lease = self.slaves.lease();
         let received_at = self.master.progress.0.lock().received_at;
         // A slave that needs an operator counts too: it has reached its master, although it copies nothing.
-        received_at.is_some_and(|at| at.elapsed() < lease)
-            || self.master.needs_operator.load(Ordering::Relaxed)
+        received_at.is_some_and(|at| at.elapsed() < lease) || self.master.needs_operator()
     }
 
     pub(crate) fn status(&self) -> HaRuntimeInfo {
