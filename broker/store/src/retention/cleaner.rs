@@ -381,15 +381,14 @@ impl Cleaner {
             if second_file_start.get() > self.kept_from.load(Ordering::Acquire) {
                 // `keep_from` protects the oldest file. Record how far this round would otherwise have deleted. The
                 // last file is never deleted anyway, so it does not count as held back.
-                let is_last_file = second_file_start > self.log.max_offset();
-                self.is_held_back.store(!is_last_file, Ordering::Release);
                 let mut deletable_below = self.log.min_offset();
+                self.is_held_back
+                    .store(!self.is_last_file(deletable_below), Ordering::Release);
                 for file_number in deleted..MAX_FILES_PER_ROUND {
-                    let next = self.log.next_file_start(deletable_below);
-                    if next <= self.log.max_offset()
+                    if !self.is_last_file(deletable_below)
                         && (file_number < early_count || self.is_expired(deletable_below))
                     {
-                        deletable_below = next;
+                        deletable_below = self.log.next_file_start(deletable_below);
                     }
                 }
                 self.deletable_below
@@ -429,11 +428,17 @@ impl Cleaner {
     /// Recovery cannot rebuild the queue entries of a deleted file. If a power cut lost them, their queues could give
     /// the same offsets to new messages. A failure is only logged, because a full disk needs the deletion.
     fn flush_entries_of_oldest_file(&self) {
-        let end = self.log.next_file_start(self.log.min_offset());
-        let is_last_file = end > self.log.max_offset();
-        if !is_last_file && let Err(error) = self.checkpointer.flush_below(end) {
+        let oldest = self.log.min_offset();
+        let end = self.log.next_file_start(oldest);
+        if !self.is_last_file(oldest)
+            && let Err(error) = self.checkpointer.flush_below(end)
+        {
             tracing::warn!(%error, "consume queues or index cannot be flushed before old files are deleted");
         }
+    }
+
+    fn is_last_file(&self, file: PhysicalOffset) -> bool {
+        self.log.next_file_start(file) > self.log.max_offset()
     }
 
     /// Whether the log file that starts at `file` is older than the retention time. False if its age is unknown.
