@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use crate::support::store::{
     LONG, WAIT, append, dispatched, log_bytes, messages_of, open, simulated, wait_for_spare_after,
 };
-use crate::support::{message, small_config};
+use crate::support::{ENOSPC, message, small_config};
 
 fn get_with(
     store: &Store,
@@ -375,7 +375,6 @@ fn dispatch_waits_for_the_slave_in_sync_and_continues_without_one() {
 
 #[test]
 fn without_room_for_queues_messages_are_refused_with_the_path_until_there_is_room() {
-    const ENOSPC: i32 = 28;
     let (simulated, disk) = simulated();
     let store = open(&small_config("/s"), &disk);
     simulated.fail(Operation::Write, "consumequeue", ENOSPC);
@@ -407,7 +406,6 @@ fn without_room_for_queues_messages_are_refused_with_the_path_until_there_is_roo
 
 #[test]
 fn messages_are_taken_again_when_another_thread_has_dispatched_the_failed_batch() {
-    const ENOSPC: i32 = 28;
     let (simulated, disk) = simulated();
     let store = open(&small_config("/s"), &disk);
     simulated.fail(Operation::Write, "consumequeue", ENOSPC);

@@ -20,7 +20,7 @@ use minimq_store::{AppendError, AppendResult, LogRead, Refusal, Store, StoreCloc
 use minimq_testkit::Mount;
 
 use crate::support::store::{WAIT, append, bodies, dispatched};
-use crate::support::{message, small_config};
+use crate::support::{ENOSPC, message, small_config};
 
 const MIB: u64 = 1 << 20;
 
@@ -305,7 +305,6 @@ fn a_store_on_a_full_btrfs_refuses_messages_and_loses_none() {
 /// The disk is too full for messages whose pages were already prepared, as can happen on btrfs.
 #[test]
 fn messages_refused_for_lack_of_space_leave_no_gap() {
-    const NO_SPACE: i32 = 28;
     let disk = SimulatedDisk::new();
     disk.map_copies();
     let config = small_config("/s");
@@ -331,7 +330,7 @@ fn messages_refused_for_lack_of_space_leave_no_gap() {
     assert_eq!(place(&send(&[large])[0]).0, 0);
     let end = store.log().max_offset();
 
-    disk.fail(Operation::Write, "commitlog", NO_SPACE);
+    disk.fail(Operation::Write, "commitlog", ENOSPC);
     for refused in [&[b"a".as_slice(), b"b"][..], &[large]] {
         for outcome in send(refused) {
             let error = outcome.unwrap_err();
@@ -358,7 +357,6 @@ fn messages_refused_for_lack_of_space_leave_no_gap() {
 
 #[test]
 fn a_store_opens_and_deletes_old_files_without_room_for_the_entries_of_its_queues() {
-    const NO_SPACE: i32 = 28;
     let (disk, config) = (disk_without_threads(), small_config("/s"));
     let open = |disk: &SimulatedDisk| {
         Store::open_on(&config, Arc::new(disk.clone()), StoreClock::System, |_| {}).unwrap()
@@ -374,7 +372,7 @@ fn a_store_opens_and_deletes_old_files_without_room_for_the_entries_of_its_queue
     append(&store, message("New", 0, b"first", ""));
 
     let disk = disk_after_kill(&disk);
-    disk.fail(Operation::Write, "consumequeue", NO_SPACE);
+    disk.fail(Operation::Write, "consumequeue", ENOSPC);
     let store = open(&disk);
     assert_eq!(bodies(&store, "T", 0), sent);
     assert_eq!(bodies(&store, "New", 0), ["first"]);

@@ -11,7 +11,7 @@ use minimq_store::{
 };
 
 use crate::support::store::{LONG, append, wait_for_spare_after};
-use crate::support::{message, small_config};
+use crate::support::{ENOSPC, message, small_config};
 
 const HOUR: i64 = 3_600_000;
 
@@ -229,10 +229,9 @@ fn retention_writes_no_checkpoint_for_the_only_log_file() {
 
 #[test]
 fn expired_files_are_deleted_although_the_queues_cannot_be_flushed() {
-    const NO_SPACE: i32 = 28;
     let (disk, config) = (disk_without_threads(), config("/s".as_ref()));
     let store = store_with_unflushed_entries(&config, &disk, 2);
-    disk.fail(Operation::Write, "consumequeue", NO_SPACE);
+    disk.fail(Operation::Write, "consumequeue", ENOSPC);
     assert_eq!(store.cleaner().round().log_files, 1);
 }
 

@@ -10,7 +10,7 @@ use minimq_store::io::{Disk, Operation, SimulatedDisk};
 use minimq_store::{AppendResult, FlushDiskType, Store, StoreClock, StoreConfig, StoreError};
 
 use crate::support::store::{append, bodies, log_bytes};
-use crate::support::{message, small_config};
+use crate::support::{ENOSPC, message, small_config};
 
 const LOG: &str = "/s/commitlog/00000000000000000000";
 
@@ -93,7 +93,7 @@ fn a_start_after_a_power_cut_needs_no_room_for_a_copy() {
     let disk = disk.cut(|| true);
     change(&disk, LOG, |log| log[place(&c)][88] = 0);
     for path in ["cut", "abort"] {
-        disk.fail(Operation::Write, path, 28);
+        disk.fail(Operation::Write, path, ENOSPC);
     }
     assert_eq!(bodies(&open(&disk), "T", 0), ["a", "b"]);
 }
