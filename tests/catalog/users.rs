@@ -189,6 +189,8 @@ fn a_promoted_slave_refuses_a_user_whose_deletion_it_has_missed() {
 
     cluster.start("a");
     succeeds(&cluster, "a1", about(request::AUTH_DELETE_USER, APP));
+    // The former master restarts to truncate its log, which would end the connection of a probe.
+    cluster.program("a").wait_for_output("has caught up");
     WAIT.until("the former master follows", || !admits(&cluster, "a", APP));
     assert!(!config(&cluster, "a", "users.json.kept-1").exists());
 }
