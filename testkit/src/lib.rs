@@ -8,6 +8,7 @@
 //! | a server as a child process, which can be killed | [`Program`] |
 //! | files whose syncs must not wait for the disk | [`folder_in_memory`] |
 //! | a disk that can be filled | [`Mount`] |
+//! | the errors of a simulated disk | [`errno`] |
 //! | waiting for a condition | [`wait`] |
 //! | a limit on the tests that run servers at once | [`turn`] |
 //! | a port that stays free while its server is down | [`ports`] |
@@ -20,6 +21,7 @@
 #![forbid(unsafe_code)]
 
 pub mod alone;
+pub mod errno;
 mod folder;
 mod keys;
 pub mod layers;

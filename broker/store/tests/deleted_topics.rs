@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
 use minimq_store::{AppendResult, Appended, QueueOffset, Store, StoreConfig, StoreError};
+use minimq_testkit::errno::EIO;
 
 use crate::support::store::{
     WAIT, append, bodies, dispatched, open, simulated, wait_for_spare_after,
@@ -184,7 +185,6 @@ fn damaged_records_of_a_deleted_topic_use_no_queue_offset() {
 
 #[test]
 fn a_queue_that_cannot_be_deleted_blocks_neither_dispatch_nor_closing() {
-    const EIO: i32 = 5;
     let (simulated, disk) = simulated();
     let config = small_config("/s");
     let store = open(&config, &disk);
@@ -270,7 +270,6 @@ fn new_messages_count_at_offsets_of_lost_deleted_ones() {
 
 #[test]
 fn the_next_start_completes_an_interrupted_deletion() {
-    const EIO: i32 = 5;
     // Either the files of the second queue still exist, or they are deleted but the list of queues was not written
     // after that.
     for files_are_left in [true, false] {

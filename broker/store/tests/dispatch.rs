@@ -13,12 +13,13 @@ use minimq_store::{
     AppendMessage, Appended, Blocking, DispatchListener, Dispatched, FlushDiskType, GetRequest,
     GetResult, GetStatus, MessageFilter, NoFilter, PhysicalOffset, QueueOffset, Store, StoreConfig,
 };
+use minimq_testkit::errno::{EIO, ENOSPC};
 use parking_lot::Mutex;
 
 use crate::support::store::{
     LONG, WAIT, append, dispatched, log_bytes, messages_of, open, simulated, wait_for_spare_after,
 };
-use crate::support::{ENOSPC, message, small_config};
+use crate::support::{message, small_config};
 
 fn get_with(
     store: &Store,
@@ -427,7 +428,6 @@ fn messages_are_taken_again_when_another_thread_has_dispatched_the_failed_batch(
 
 #[test]
 fn an_index_that_cannot_be_written_does_not_delay_queues_and_catches_up() {
-    const EIO: i32 = 5;
     let (simulated, disk) = simulated();
     let store = open(&small_config("/s"), &disk);
     simulated.fail(Operation::Allocate, "index", EIO);
@@ -577,7 +577,7 @@ fn records_in_a_row_are_read_by_themselves_and_scattered_ones_in_shared_blocks()
             assert_eq!(message.body(), format!("{:01024}", number(n)).as_bytes());
         }
         // Only a block that was kept can serve the first message of the next queue now.
-        disk.fail(Operation::Read, "commitlog", 5);
+        disk.fail(Operation::Read, "commitlog", EIO);
         let place = (
             PhysicalOffset((run * messages[0].size()) as i64),
             messages[0].size(),

@@ -8,11 +8,10 @@ use minimq_store::io::{Disk, Operation};
 use minimq_store::{
     AppendError, Appended, FlushDiskType, FlushOutcome, LogStore, PhysicalOffset, StoreConfig,
 };
+use minimq_testkit::errno::EIO;
 
 use crate::support::store::{WAIT, simulated};
 use crate::support::{append_one, message, open, real, small_config, wait_flushed};
-
-const EIO: i32 = 5;
 
 fn sync_config() -> StoreConfig {
     StoreConfig {

@@ -18,9 +18,10 @@ use minimq_store::internal::{
 use minimq_store::io::{Disk, Operation, RealDisk, SimulatedDisk};
 use minimq_store::{AppendError, AppendResult, LogRead, Refusal, Store, StoreClock, StoreConfig};
 use minimq_testkit::Mount;
+use minimq_testkit::errno::ENOSPC;
 
 use crate::support::store::{WAIT, append, bodies, dispatched};
-use crate::support::{ENOSPC, message, small_config};
+use crate::support::{message, small_config};
 
 const MIB: u64 = 1 << 20;
 

@@ -11,12 +11,11 @@ use minimq_store::io::{Disk, Operation, SimulatedDisk};
 use minimq_store::verify::{ReaderOptions, StoreReader};
 use minimq_store::{Store, StoreConfig};
 use minimq_testkit::alone;
+use minimq_testkit::errno::EIO;
 use rustix::process::{Resource, Rlimit, setrlimit};
 
 use crate::support::store::{append, bodies, dispatched, open};
 use crate::support::{append_one, message, real, small_config};
-
-const EIO: i32 = 5;
 
 fn limit_files(limit: u64) {
     let limit = Rlimit {

@@ -10,13 +10,13 @@ use minimq_store::internal::{
 };
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
 use minimq_store::{AppendResult, MessageFilter, Store, StoreConfig};
+use minimq_testkit::errno::EIO;
 
 use crate::support::store::{append, bodies, messages_of, open};
 use crate::support::{message, small_config};
 
 /// Messages of each queue. With 20 entries in a file, a start does not read the first three files.
 const COUNT: usize = 110;
-const EIO: i32 = 5;
 
 /// A store whose queues T/0, T/1 and U/0 have records of one size, all before the part of the log that a start reads.
 struct Scene {

@@ -14,6 +14,7 @@ use minimq_store::{
     AppendResult, Blocking, FlushDiskType, LogRead, PhysicalOffset, QueueOffset, Store, StoreClock,
     StoreConfig,
 };
+use minimq_testkit::errno::EIO;
 
 use crate::support::store::{self, LONG, bodies, dispatched};
 use crate::support::{message, small_config};
@@ -442,7 +443,7 @@ fn a_missing_or_unreadable_file_loses_only_its_own_messages() {
         if missing {
             shared.remove_file(path).unwrap();
         } else {
-            disk.fail(Operation::Read, "00000000000000032768", 5);
+            disk.fail(Operation::Read, "00000000000000032768", EIO);
         }
         disk.put(Path::new("/s/abort"), Vec::new());
         // The index is built again too, and skips the missing part.

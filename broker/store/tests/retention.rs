@@ -9,9 +9,10 @@ use minimq_store::io::{Disk, Operation, RealDisk, SimulatedDisk};
 use minimq_store::{
     Blocking, GetRequest, GetStatus, NoFilter, QueueOffset, Store, StoreClock, StoreConfig,
 };
+use minimq_testkit::errno::ENOSPC;
 
 use crate::support::store::{LONG, append, wait_for_spare_after};
-use crate::support::{ENOSPC, message, small_config};
+use crate::support::{message, small_config};
 
 const HOUR: i64 = 3_600_000;
 

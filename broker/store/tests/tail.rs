@@ -8,9 +8,10 @@ use minimq_protocol::message::{MessageView, RecordFields};
 use minimq_store::internal::{self, log_losses};
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
 use minimq_store::{AppendResult, FlushDiskType, Store, StoreClock, StoreConfig, StoreError};
+use minimq_testkit::errno::{EIO, ENOSPC};
 
 use crate::support::store::{append, bodies, log_bytes};
-use crate::support::{ENOSPC, message, small_config};
+use crate::support::{message, small_config};
 
 const LOG: &str = "/s/commitlog/00000000000000000000";
 
@@ -199,7 +200,7 @@ fn retention_by_an_earlier_release_raises_no_alarm() {
 fn an_end_that_cannot_be_read_is_not_cut() {
     let (disk, store, _) = written(false);
     store.close().unwrap();
-    disk.fail(Operation::Read, LOG, 5);
+    disk.fail(Operation::Read, LOG, EIO);
     let refusal = try_open(&small_config("/s"), &disk).unwrap_err();
     assert!(refusal.to_string().contains("Check the disk"), "{refusal}");
     disk.heal();

@@ -12,6 +12,7 @@ use minimq_protocol::code::response;
 use minimq_store::io::{Operation, SimulatedDisk};
 use minimq_store::{PhysicalOffset, common_point};
 use minimq_test_servers::LocalCluster;
+use minimq_testkit::errno::EIO;
 use minimq_testkit::wait::until_async;
 
 use super::addresses::{configure, trouble};
@@ -774,7 +775,7 @@ async fn a_lone_broker_reports_a_read_error_and_gives_nothing_up_because_it_may_
     let broker = Harness::start_as(environment, TemporaryFolder::new().unwrap(), &[FILES]).await;
     send_all(&broker).await;
     let broker = broker.restart().await;
-    disk.fail(Operation::Read, "commitlog", 5);
+    disk.fail(Operation::Read, "commitlog", EIO);
     assert_ne!(broker.pull("T", 0, ("TAG", "*")).await.code, 0);
     until_it_names_the_remedy(&broker).await;
     disk.heal();

@@ -16,6 +16,7 @@ use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::{CreateTopicRequest, SendMessageRequest};
 use minimq_protocol::refusal::RefusalKind;
 use minimq_store::io::{Operation, SimulatedDisk};
+use minimq_testkit::errno::EIO;
 use minimq_testkit::wait::until_async;
 
 use super::in_sync::{Slave, in_sync};
@@ -395,8 +396,7 @@ async fn messages_that_cannot_be_read_block_no_send_and_the_broker_says_so() {
     fill(&broker).await;
     let broker = broker.restart().await;
     broker.broker.settle().await;
-    let io_error = rustix::io::Errno::IO.raw_os_error();
-    disk.fail(Operation::Read, "commitlog/00000000000000000000", io_error);
+    disk.fail(Operation::Read, "commitlog/00000000000000000000", EIO);
     set_attributes(&broker, "T", WINDOW).await;
     let second = is_new(&broker, &keyed("A", "a")).await;
     assert_ne!(ids(&first), ids(&second));

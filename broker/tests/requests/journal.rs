@@ -12,6 +12,7 @@ use minimq_protocol::name::{JOURNAL_TOPIC, TRANS_OP_HALF_TOPIC};
 use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{Command, crc};
 use minimq_store::io::SimulatedDisk;
+use minimq_testkit::errno::ENOSPC;
 use minimq_testkit::wait::until_async;
 
 use super::promotion::texts;
@@ -310,7 +311,7 @@ async fn a_snapshot_that_does_not_fit_is_not_begun_and_leaves_the_room_to_commit
     }
     broker.create_topic("T", 1).await;
     broker.broker.settle().await;
-    disk.fail(minimq_store::io::Operation::Allocate, "commitlog", 28);
+    disk.fail(minimq_store::io::Operation::Allocate, "commitlog", ENOSPC);
     while broker.call(send_request("T", &[], "x")).await.code == 0 {}
     let store = &broker.broker.store;
     until_async("the refusal of the snapshot", async || {
@@ -358,7 +359,7 @@ async fn on_a_full_disk_consumers_commit_and_acknowledge_and_operators_delete_to
         }
     };
     // The files that exist are filled to the end.
-    disk.fail(minimq_store::io::Operation::Allocate, "commitlog", 28);
+    disk.fail(minimq_store::io::Operation::Allocate, "commitlog", ENOSPC);
     fill().await;
     assert!(broker.figures().await["trouble"].contains("No space left"));
     done(&broker, commit("G", "T", 5)).await;

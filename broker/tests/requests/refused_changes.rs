@@ -13,6 +13,7 @@ use minimq_protocol::refusal::RefusalKind;
 use minimq_store::io::{Operation, SimulatedDisk};
 use minimq_test_servers::LocalBroker;
 use minimq_testkit::Keys;
+use minimq_testkit::errno::ENOSPC;
 use minimq_testkit::wait::until_async;
 use serde_json::json;
 
@@ -20,8 +21,6 @@ use super::journal::{commit, delete_topic, done, gets_lock};
 use super::promotion::{elect, texts};
 use super::replication::{FILES, NameServer, SLAVE, has_all};
 use super::support::{Harness, consumer};
-
-const NO_SPACE: i32 = 28;
 
 async fn refused(broker: &Harness, request: Command, words: &str) {
     let answer = broker.call(request).await;
@@ -245,7 +244,7 @@ async fn requests_that_the_journal_has_no_room_for_change_nothing() {
     let broker = Harness::start_as(environment, TemporaryFolder::new().unwrap(), &settings).await;
     broker.register_consumer("G", "T", ("TAG", "*"), 1).await;
     assert!(gets_lock(&broker, "first").await);
-    disk.fail(Operation::Allocate, "commitlog", NO_SPACE);
+    disk.fail(Operation::Allocate, "commitlog", ENOSPC);
     let list = (0..5000).map(|number| json!({ "groupName": format!("G{number}") }));
     let list = json!({ "groupConfigList": list.collect::<Vec<_>>() }).to_string();
     let list = Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST).with_body(list);
@@ -294,7 +293,7 @@ async fn a_topic_is_deleted_for_good_on_a_disk_without_room_for_the_list_of_queu
     }
     broker.broker.settle().await;
     broker.broker.store.flush_queues().unwrap();
-    disk.fail(Operation::Write, "queues.tmp", NO_SPACE);
+    disk.fail(Operation::Write, "queues.tmp", ENOSPC);
     for topic in ["Gone", "Anew"] {
         done(&broker, delete_topic(topic)).await;
         assert!(broker.broker.store.queues().of_topic(topic).is_empty());

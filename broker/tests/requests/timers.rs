@@ -12,6 +12,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::name::TIMER_TOPIC;
 use minimq_protocol::timer::RecallHandle;
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
+use minimq_testkit::errno::ENOSPC;
 use minimq_testkit::wait::until_async;
 
 use super::in_sync::in_sync;
@@ -482,7 +483,7 @@ async fn a_full_disk_is_cleaned_around_timers_and_delays_none() {
     // Without any room the message goes on waiting, and the broker says so.
     disk.set_reserved(0);
     broker.broker.store.cleaner().check_disks();
-    disk.fail(Operation::Allocate, "commitlog", 28);
+    disk.fail(Operation::Allocate, "commitlog", ENOSPC);
     while broker
         .call(send_request("Other", &[], &"x".repeat(9000)))
         .await

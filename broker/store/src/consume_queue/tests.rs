@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
+use minimq_testkit::errno::EIO;
 use proptest::prelude::*;
 use serde_json::Value;
 
@@ -402,8 +403,6 @@ fn after_a_rewind_records_can_be_added_again_and_old_entries_still_show_their_st
     assert_eq!(loaded(&config).get("t", 0).unwrap().max_offset(), 20);
 }
 
-const EIO: i32 = 5;
-
 fn recovered_on(disk: &SimulatedDisk) -> ConsumeQueues {
     let queues = ConsumeQueues::new(&small_config("/s".as_ref()), Arc::new(disk.clone()));
     queues.load(false, i64::MAX).unwrap();
@@ -427,7 +426,7 @@ fn recovery_neither_rewrites_intact_queues_nor_creates_files_for_new_ones() {
         let disk = SimulatedDisk::new();
         fill(&recovered_on(&disk), 0..15);
         for operation in operations {
-            disk.fail(*operation, "", 5);
+            disk.fail(*operation, "", EIO);
         }
         let queues = recovered_on(&disk);
         add_topics(&queues, 1);

@@ -17,9 +17,6 @@ use minimq_store::{
     QueueOffset, StoreClock, StoreConfig, StoreError,
 };
 
-/// The error number of a full disk.
-pub const ENOSPC: i32 = 28;
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Noted {
     pub at: i64,

@@ -493,6 +493,8 @@ impl Drop for SimulatedLock {
 
 #[cfg(test)]
 mod tests {
+    use minimq_testkit::errno::EIO;
+
     use super::*;
 
     const FOLDER: &str = "/s";
@@ -629,9 +631,8 @@ mod tests {
             file.allocate(0, 200).unwrap_err().kind(),
             io::ErrorKind::StorageFull
         );
-        let eio = 5;
-        disk.fail(Operation::Sync, "f", eio);
-        assert_eq!(file.sync_data().unwrap_err().raw_os_error(), Some(eio));
+        disk.fail(Operation::Sync, "f", EIO);
+        assert_eq!(file.sync_data().unwrap_err().raw_os_error(), Some(EIO));
         disk.heal();
         file.sync_data().unwrap();
     }
