@@ -191,6 +191,7 @@ fn seeds_with_rare_crossings_pass() {
     for seed in [134, 270, 1203, 844_602_405_251] {
         run(seed, lone_store::run);
     }
+    run(155_486_748_617, overlap::run);
 }
 
 #[test]

@@ -36,6 +36,10 @@ pub(super) struct SimulatedSet {
     pub(super) audit: Audit,
     pub(super) archive: Shared<ArchiveAudit>,
     last_master: Weak<Broker>,
+    /// The last committed roles that have a master.
+    last_roles: BrokerSet,
+    /// The running hosts whose logs were not intact when the name servers committed `last_roles`.
+    pub(super) doubtful_when_last_chosen: Vec<usize>,
     /// The simulation heals faults at random times, but it heals no network partition before this time.
     pub(super) heals_after_ms: i64,
     ticks: u32,
@@ -69,6 +73,8 @@ impl SimulatedSet {
             audit: Audit::default(),
             archive,
             last_master: Weak::new(),
+            last_roles: BrokerSet::default(),
+            doubtful_when_last_chosen: Vec::new(),
             heals_after_ms: 0,
             ticks: 0,
         }
@@ -98,8 +104,19 @@ impl SimulatedSet {
         self.model.get().log_event(event);
     }
 
+    fn observe_roles(&mut self) {
+        let roles = self.committed();
+        if roles.master.is_some() && roles != self.last_roles {
+            let is_doubtful = |host: &&Host| host.is_up() && !host.is_log_intact();
+            let doubtful = self.hosts.iter().filter(is_doubtful);
+            self.doubtful_when_last_chosen = doubtful.map(|host| host.id).collect();
+            self.last_roles = roles;
+        }
+    }
+
     pub(super) fn tick(&mut self, tick: Duration) {
         self.ticks += 1;
+        self.observe_roles();
         for host in &mut self.hosts {
             let writes_checkpoint = self.rng.u32(..MEAN_CHECKPOINT_MS) < tick.as_millis() as u32;
             host.tick(tick, writes_checkpoint);
