@@ -171,30 +171,9 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
     if arguments.options.prints(&config) {
         return Ok(());
     }
-    if arguments.enable_proxy && proxy.is_none() {
-        return Err("--enable-proxy needs a build with the feature `proxy`".to_owned());
-    }
-    if arguments.enable_proxy
-        && config.get().broker.namesrv_addr.is_none()
-        && names::from_environment().is_none()
-    {
-        return Err("--enable-proxy needs name servers: add -n HOST:PORT".to_owned());
-    }
-    let proxy = proxy.filter(|_| arguments.enable_proxy);
-    let json_file = arguments.proxy.json_file.as_deref();
+    let proxy = enabled_proxy(arguments, &config, proxy)?;
     if arguments.test {
-        let check = async {
-            if let Some(proxy) = proxy {
-                (proxy.check)(&config, json_file)?;
-            }
-            start_check::check(&config)
-                .await
-                .map_err(|error| error.to_string())
-        };
-        let blocking_threads = 1;
-        return arguments.options.test(&config, || {
-            program::block_on("broker", blocking_threads, check)
-        });
+        return test_start(arguments, &config, proxy);
     }
     let _logging =
         logging::init(&config.to_arc().logging, "mqbroker").map_err(|error| error.to_string())?;
@@ -220,42 +199,88 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
         .thread_name("broker")
         .build()
         .map_err(|error| format!("cannot start threads: {error}"))?;
-    runtime.block_on(async {
-        let shutdown = Shutdown::new();
-        shutdown
-            .on_signals()
-            .map_err(|error| format!("cannot listen for signals: {error}"))?;
-        let local = LocalBrokers::default();
-        let (proxy_monitor, shutdown) = match proxy {
-            Some(proxy) => {
-                let (proxy_monitor, stop) = (proxy.start)(&config, json_file, &local)?;
-                (Some(proxy_monitor), shutdown_after_proxy(shutdown, stop))
-            }
-            None => (None, shutdown),
-        };
-        let previous_port = 0;
-        let mut port = serve(
+    runtime.block_on(serve_until_stopped(arguments, config, proxy, started))
+}
+
+/// Returns `None` without `--enable-proxy`.
+fn enabled_proxy(
+    arguments: &Arguments,
+    config: &Config<BrokerConfig>,
+    proxy: Option<StartProxy>,
+) -> Result<Option<StartProxy>, String> {
+    if !arguments.enable_proxy {
+        return Ok(None);
+    }
+    if proxy.is_none() {
+        return Err("--enable-proxy needs a build with the feature `proxy`".to_owned());
+    }
+    if config.get().broker.namesrv_addr.is_none() && names::from_environment().is_none() {
+        return Err("--enable-proxy needs name servers: add -n HOST:PORT".to_owned());
+    }
+    Ok(proxy)
+}
+
+/// The option `--test`.
+fn test_start(
+    arguments: &Arguments,
+    config: &Config<BrokerConfig>,
+    proxy: Option<StartProxy>,
+) -> Result<(), String> {
+    let check = async {
+        if let Some(proxy) = proxy {
+            (proxy.check)(config, arguments.proxy.json_file.as_deref())?;
+        }
+        start_check::check(config)
+            .await
+            .map_err(|error| error.to_string())
+    };
+    let blocking_threads = 1;
+    arguments.options.test(config, || {
+        program::block_on("broker", blocking_threads, check)
+    })
+}
+
+async fn serve_until_stopped(
+    arguments: &Arguments,
+    config: Config<BrokerConfig>,
+    proxy: Option<StartProxy>,
+    started: Instant,
+) -> Result<(), String> {
+    let shutdown = Shutdown::new();
+    shutdown
+        .on_signals()
+        .map_err(|error| format!("cannot listen for signals: {error}"))?;
+    let local = LocalBrokers::default();
+    let (proxy_monitor, shutdown) = match proxy {
+        Some(proxy) => {
+            let json_file = arguments.proxy.json_file.as_deref();
+            let (proxy_monitor, stop) = (proxy.start)(&config, json_file, &local)?;
+            (Some(proxy_monitor), shutdown_after_proxy(shutdown, stop))
+        }
+        None => (None, shutdown),
+    };
+    let previous_port = 0;
+    let mut port = serve(
+        config,
+        started,
+        previous_port,
+        &local,
+        (&shutdown, &proxy_monitor),
+    )
+    .await?;
+    // `serve` also returns when the broker asks for a restart, for example to truncate a slave's log.
+    while !shutdown.is_requested() {
+        let config = load_config(&arguments.options, StoreAccess::Read)?;
+        port = serve(
             config,
-            started,
-            previous_port,
+            Instant::now(),
+            port,
             &local,
             (&shutdown, &proxy_monitor),
         )
         .await?;
-        // `serve` also returns when the broker asks for a restart, for example to truncate a slave's log.
-        while !shutdown.is_requested() {
-            let config = load_config(&arguments.options, StoreAccess::Read)?;
-            port = serve(
-                config,
-                Instant::now(),
-                port,
-                &local,
-                (&shutdown, &proxy_monitor),
-            )
-            .await?;
-        }
-        Ok(())
-    })
+    }
+    Ok(())
 }
 
 /// Returns the broker's shutdown signal. It fires only after the proxy has stopped, because the proxy's last calls need

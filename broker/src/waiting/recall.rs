@@ -20,7 +20,7 @@ use minimq_store::{Blocking, PhysicalOffset, ReadError, StoreError};
 
 use crate::base::Refusal;
 use crate::log::PendingChange;
-use crate::log::journal::Origin;
+use crate::log::journal::{Origin, StoreLog, Writer};
 use crate::state::{Change, TIMERS_PER_BLOCK};
 
 use super::Waiting;
@@ -36,6 +36,12 @@ const MAX_COPIES: usize = 1024;
 const SEND_RETRY_WINDOW_MS: u64 = 60_000;
 /// The clocks of two masters are assumed to differ by less than this.
 const MAX_CLOCK_SKEW_MS: i64 = 24 * 3_600_000;
+
+#[derive(PartialEq)]
+struct CopyState {
+    queue_offset: i64,
+    is_finished: bool,
+}
 
 fn recall_refusal(why: impl std::fmt::Display) -> Refusal {
     Refusal::new(response::ILLEGAL_OPERATION, format!("recall failed, {why}"))
@@ -54,6 +60,19 @@ impl Waiting {
         }
         // Fail early if this broker cannot write to the journal.
         drop(self.log.writer()?);
+        let handle = self.parse_handle(header)?;
+        let (mut writer, unfinished_offsets) = self.lock_undelivered(&handle)?;
+        writer.write(unfinished_offsets.iter().copied().map(Change::timer_done))?;
+        let end = writer.end();
+        drop(writer);
+        self.timers
+            .recalled
+            .fetch_add(unfinished_offsets.len() as u64, Ordering::Relaxed);
+        self.unschedule(&unfinished_offsets);
+        Ok((durability.for_change_ending_at(end), handle.id))
+    }
+
+    fn parse_handle(&self, header: &RecallMessageRequest<'_>) -> Result<RecallHandle, Refusal> {
         if !self.topics.contains(header.topic) {
             let remark = format!("recall failed, the topic[{}] not exist", header.topic);
             return Err(Refusal::new(response::TOPIC_NOT_EXIST, remark));
@@ -65,30 +84,26 @@ impl Waiting {
                 handle.topic, handle.broker_name
             )));
         }
-        let finished = &self.log.tables().timers;
-        // Each copy's queue offset, and whether the copy is finished.
-        let finished_states = |copies: &[MessageView]| -> Vec<(i64, bool)> {
-            copies
-                .iter()
-                .map(|copy| (copy.queue_offset(), finished.contains(copy.queue_offset())))
-                .collect()
-        };
-        let mut previous_states = finished_states(&self.find_copies(&handle)?);
-        // The recall must fail if any copy has been delivered. The search for a delivery reads the disk, so it runs
-        // without the journal's lock (`writer`), and a copy can be delivered meanwhile. Each pass therefore:
-        //
-        // 1. searches the destination topic for a delivery;
-        // 2. takes the lock;
-        // 3. compares the copies' states with those from before the search. If a copy has appeared or finished, the
-        //    search may have missed its delivery, and is repeated. Otherwise the lock is kept until the copies are
-        //    marked as finished.
-        let (mut writer, unfinished_offsets) = loop {
+        Ok(handle)
+    }
+
+    /// Fails if any copy has been delivered. Otherwise returns the queue offsets of the unfinished copies, with the
+    /// journal's lock, which keeps them from being delivered.
+    ///
+    /// The search for a delivery reads the disk, so it runs without that lock. It may miss the delivery of a copy that
+    /// appears or finishes meanwhile, and is then repeated.
+    fn lock_undelivered(
+        &self,
+        handle: &RecallHandle,
+    ) -> Result<(Writer<'_, StoreLog>, Vec<i64>), Refusal> {
+        let mut previous_states = self.states_of(&self.find_copies(handle)?);
+        loop {
             if self.clock.now_ms() > handle.due_ms {
                 return Err(recall_refusal(
                     "timestamp invalid: the message is due already",
                 ));
             }
-            let copies = self.find_copies(&handle)?;
+            let copies = self.find_copies(handle)?;
             // The message is not due by this clock, but a former master with a faster clock may have delivered it. If
             // retention has since deleted the copies, it may have deleted the delivered record too.
             let is_within_skew = handle.due_ms - self.clock.now_ms() < MAX_CLOCK_SKEW_MS;
@@ -98,51 +113,56 @@ impl Waiting {
                      tells whether it was delivered",
                 ));
             }
-            let is_delivery_of_copy = |message: &MessageView| match Origin::of(message) {
-                Some(Origin::Timed(origin)) => {
-                    let properties = message.properties();
-                    let matches_handle = properties.get(property::UNIQ_KEY) == Some(&handle.id)
-                        && stored_due_ms(properties) == Some(handle.due_ms);
-                    matches_handle || previous_states.iter().any(|(offset, _)| *offset == origin)
-                }
-                _ => false,
-            };
-            for message in self.records_by_key(&handle.topic, &handle.id)? {
-                if is_delivery_of_copy(&message?) {
-                    return Err(recall_refusal("the message has been delivered"));
-                }
+            if self.is_delivered(handle, &previous_states)? {
+                return Err(recall_refusal("the message has been delivered"));
             }
             let writer = self.log.writer()?;
-            let current_states = finished_states(&copies);
+            let current_states = self.states_of(&copies);
             if current_states == previous_states {
-                break (
-                    writer,
-                    current_states
-                        .into_iter()
-                        .filter(|(_, is_finished)| !is_finished)
-                        .map(|(offset, _)| offset)
-                        .collect::<Vec<_>>(),
-                );
+                let unfinished = current_states.iter().filter(|copy| !copy.is_finished);
+                return Ok((writer, unfinished.map(|copy| copy.queue_offset).collect()));
             }
             previous_states = current_states;
+        }
+    }
+
+    fn states_of(&self, copies: &[MessageView]) -> Vec<CopyState> {
+        let finished = &self.log.tables().timers;
+        let state_of = |copy: &MessageView| CopyState {
+            queue_offset: copy.queue_offset(),
+            is_finished: finished.contains(copy.queue_offset()),
         };
-        writer.write(unfinished_offsets.iter().copied().map(Change::timer_done))?;
-        let end = writer.end();
-        drop(writer);
-        self.timers
-            .recalled
-            .fetch_add(unfinished_offsets.len() as u64, Ordering::Relaxed);
-        // Remove the copies from the in-memory schedule by reloading their blocks of the timer queue. If the schedule
-        // is locked, skip the reload: finished timers are dropped anyway when they become due.
+        copies.iter().map(state_of).collect()
+    }
+
+    /// Whether the destination topic has a message that matches the handle, or that came from one of the copies.
+    fn is_delivered(&self, handle: &RecallHandle, copies: &[CopyState]) -> Result<bool, Refusal> {
+        for message in self.records_by_key(&handle.topic, &handle.id)? {
+            let message = message?;
+            let Some(Origin::Timed(origin)) = Origin::of(&message) else {
+                continue;
+            };
+            let properties = message.properties();
+            let matches_handle = properties.get(property::UNIQ_KEY) == Some(&handle.id)
+                && stored_due_ms(properties) == Some(handle.due_ms);
+            if matches_handle || copies.iter().any(|copy| copy.queue_offset == origin) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Removes finished timers from the in-memory schedule by reloading their blocks. Does nothing if the schedule is
+    /// locked, because finished timers are dropped anyway when they become due.
+    fn unschedule(&self, queue_offsets: &[i64]) {
         if let (Some(queue), Some(mut schedule)) = (
             WaitQueue::timers(&self.store),
             self.timers.schedule.try_lock(),
         ) {
-            unfinished_offsets
-                .iter()
-                .for_each(|offset| schedule.refresh(offset / TIMERS_PER_BLOCK, &queue, finished));
+            for offset in queue_offsets {
+                schedule.refresh(offset / TIMERS_PER_BLOCK, &queue, &self.log.tables().timers);
+            }
         }
-        Ok((durability.for_change_ending_at(end), handle.id))
     }
 
     /// Whether a timer was recalled: it is finished, but its message has not reached `topic`. May wait for the disk and

@@ -144,7 +144,6 @@ impl Action {
 
 /// Describes what the action would do in the cluster's current state. Fails if the action is not possible.
 async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result<Markup, Failure> {
-    let admin = &site.cx.admin;
     let (topic, group) = (fields.get("topic"), fields.get("group"));
     match action.kind {
         Kind::Settings(change) => change.preview_effect(action, site, fields).await,
@@ -156,56 +155,8 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
         Kind::SkipOne | Kind::DeadLetterOne | Kind::SetOffset => {
             one_queue::preview_effect(site, action.kind, fields).await
         }
-        Kind::CreateTopic => {
-            name::check_topic(topic).map_err(|error| Failure::Usage(error.to_string()))?;
-            if !fields
-                .number("queues")
-                .is_some_and(|queues| (1..=MAX_QUEUES).contains(&queues))
-            {
-                return Err(Failure::Usage(format!(
-                    "the number of queues is \"{}\", it must be from 1 to {MAX_QUEUES}",
-                    fields.get("queues")
-                )));
-            }
-            // Called only to fail if the cluster does not exist.
-            site.cx.list_brokers(Some(fields.get("cluster"))).await?;
-            if admin.topics().await?.iter().any(|known| known == topic) {
-                return Err(Failure::Usage(format!(
-                    "topic {topic} exists already; its page has a button to edit it"
-                )));
-            }
-            Ok(html! {
-                p {
-                    "Topic " b { (topic) } " will be created with "
-                    (count(fields.number("queues").unwrap_or_default(), "queue")) " at each master of cluster "
-                    b { (fields.get("cluster")) } "."
-                }
-            })
-        }
-        Kind::Send => {
-            // Called only to fail if the topic does not exist.
-            admin.topic_route(topic).await?;
-            let groups = admin.groups_of_topic(topic).await.unwrap_or_default();
-            Ok(html! {
-                p {
-                    "A message of " (count(fields.verbatim("body").len() as i64, "byte")) " will be sent to topic "
-                    (topic_link(topic)) "."
-                }
-                @if !groups.is_empty() {
-                    p { "These groups consume the topic, and will receive the message: "
-                        @for (at, group) in groups.iter().take(MAX_LISTED_GROUPS).enumerate() {
-                            @if at > 0 { ", " } (group_link(group))
-                        }
-                        @if groups.len() > MAX_LISTED_GROUPS {
-                            " and "
-                            a href=(page_url("/topic", &[("name", topic)])) {
-                                (number((groups.len() - MAX_LISTED_GROUPS) as i64)) " more"
-                            }
-                        }
-                        "." }
-                }
-            })
-        }
+        Kind::CreateTopic => preview_new_topic(site, fields).await,
+        Kind::Send => preview_send(site, fields).await,
         Kind::Skip => {
             let skipped = reset_effect(site, group, topic, times::LATEST)
                 .await?
@@ -254,6 +205,62 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
             })
         }
     }
+}
+
+async fn preview_new_topic(site: &Site, fields: &Fields) -> Result<Markup, Failure> {
+    let admin = &site.cx.admin;
+    let topic = fields.get("topic");
+    name::check_topic(topic).map_err(|error| Failure::Usage(error.to_string()))?;
+    if !fields
+        .number("queues")
+        .is_some_and(|queues| (1..=MAX_QUEUES).contains(&queues))
+    {
+        return Err(Failure::Usage(format!(
+            "the number of queues is \"{}\", it must be from 1 to {MAX_QUEUES}",
+            fields.get("queues")
+        )));
+    }
+    // Called only to fail if the cluster does not exist.
+    site.cx.list_brokers(Some(fields.get("cluster"))).await?;
+    if admin.topics().await?.iter().any(|known| known == topic) {
+        return Err(Failure::Usage(format!(
+            "topic {topic} exists already; its page has a button to edit it"
+        )));
+    }
+    Ok(html! {
+        p {
+            "Topic " b { (topic) } " will be created with "
+            (count(fields.number("queues").unwrap_or_default(), "queue")) " at each master of cluster "
+            b { (fields.get("cluster")) } "."
+        }
+    })
+}
+
+async fn preview_send(site: &Site, fields: &Fields) -> Result<Markup, Failure> {
+    let admin = &site.cx.admin;
+    let topic = fields.get("topic");
+    // Called only to fail if the topic does not exist.
+    admin.topic_route(topic).await?;
+    let groups = admin.groups_of_topic(topic).await.unwrap_or_default();
+    Ok(html! {
+        p {
+            "A message of " (count(fields.verbatim("body").len() as i64, "byte")) " will be sent to topic "
+            (topic_link(topic)) "."
+        }
+        @if !groups.is_empty() {
+            p { "These groups consume the topic, and will receive the message: "
+                @for (at, group) in groups.iter().take(MAX_LISTED_GROUPS).enumerate() {
+                    @if at > 0 { ", " } (group_link(group))
+                }
+                @if groups.len() > MAX_LISTED_GROUPS {
+                    " and "
+                    a href=(page_url("/topic", &[("name", topic)])) {
+                        (number((groups.len() - MAX_LISTED_GROUPS) as i64)) " more"
+                    }
+                }
+                "." }
+        }
+    })
 }
 
 #[derive(Default)]

@@ -161,10 +161,47 @@ fn group_state_badge(
     }
 }
 
-pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
-    let message = find(&site.cx, fields).await?;
+/// `shown_topic` differs from the record's topic for a timer, which is stored in an internal topic.
+fn details_list(message: &Delivery, shown_topic: &str) -> Markup {
     let record = message.record();
     let topic = record.topic();
+    definition_list([
+        ("Id", html! { (message.id()) }),
+        (
+            "Trace",
+            html! {
+                a href=(page_url("/trace", &[("topic", topic), ("id", &message.id())])) { "Who sent and consumed it" }
+            },
+        ),
+        ("Broker's id", html! { (message.offset_id()) }),
+        ("Topic", topic_link(shown_topic)),
+        (
+            "Queue",
+            html! {
+                @if !message.queue().broker_name.is_empty() { (message.queue().broker_name) " / " }
+                (record.queue_id()) ", offset " (number(message.queue_offset()))
+            },
+        ),
+        ("Tag", html! { (message.tag().unwrap_or_default()) }),
+        (
+            "Keys",
+            html! { (message.keys().collect::<Vec<_>>().join(" ")) },
+        ),
+        (
+            "Stored",
+            html! { (text::time(message.stored_ms())) " by " (record.store_host()) },
+        ),
+        (
+            "Born",
+            html! { (text::time(message.born_ms())) " at " (message.born_host()) },
+        ),
+        ("Failed deliveries", html! { (record.reconsume_times()) }),
+    ])
+}
+
+pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
+    let message = find(&site.cx, fields).await?;
+    let topic = message.record().topic();
     let dlq_group = name::group_of_dlq_topic(topic);
     let real_topic_and_due_ms = (topic == name::TIMER_TOPIC).then(|| {
         message
@@ -192,41 +229,6 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         })
         .await;
     let states = group_states(&site.cx, &message).await;
-    let details = [
-        ("Id", html! { (message.id()) }),
-        (
-            "Trace",
-            html! {
-                a href=(page_url("/trace", &[("topic", topic), ("id", &message.id())])) { "Who sent and consumed it" }
-            },
-        ),
-        ("Broker's id", html! { (message.offset_id()) }),
-        (
-            "Topic",
-            topic_link(real_topic_and_due_ms.map_or(topic, |(real_topic, _)| real_topic)),
-        ),
-        (
-            "Queue",
-            html! {
-                @if !message.queue().broker_name.is_empty() { (message.queue().broker_name) " / " }
-                (record.queue_id()) ", offset " (number(message.queue_offset()))
-            },
-        ),
-        ("Tag", html! { (message.tag().unwrap_or_default()) }),
-        (
-            "Keys",
-            html! { (message.keys().collect::<Vec<_>>().join(" ")) },
-        ),
-        (
-            "Stored",
-            html! { (text::time(message.stored_ms())) " by " (record.store_host()) },
-        ),
-        (
-            "Born",
-            html! { (text::time(message.born_ms())) " at " (message.born_host()) },
-        ),
-        ("Failed deliveries", html! { (record.reconsume_times()) }),
-    ];
     let resend_url = dlq_group.map(|_| {
         page_url(
             "/send-again",
@@ -239,7 +241,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         }
         (body_section(&message, fields))
         h2 { "Details" }
-        (definition_list(details))
+        (details_list(&message, real_topic_and_due_ms.map_or(topic, |(real_topic, _)| real_topic)))
         @if let Some((real_topic, due_ms)) = real_topic_and_due_ms {
             p {
                 "This is the record of a timed message for " (text::time(due_ms)) ". "

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::ArgAction::Set;
 use clap::Args;
 use minimq_client::Error;
-use minimq_protocol::body::{MessageQueue, OffsetWrapper};
+use minimq_protocol::body::{ConsumeStats, MessageQueue, OffsetWrapper, ReceivedQueue};
 use minimq_protocol::name;
 use serde_json::json;
 
@@ -63,9 +63,8 @@ impl ConsumerProgressArgs {
 }
 
 pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
-    let shows_clients = args.show_client_ip;
     let Some(group) = args.group.as_deref() else {
-        refuse_without(shows_clients, "--showClientIP", "--groupName")?;
+        refuse_without(args.show_client_ip, "--showClientIP", "--groupName")?;
         refuse_without(args.topic.is_some(), "--topicName", "--groupName")?;
         refuse_without(args.cluster.is_some(), "--cluster", "--groupName")?;
         return progress_of_all(cx, args).await;
@@ -75,6 +74,10 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
             "--sort sorts the list of all groups: leave out -g".to_owned(),
         ));
     }
+    progress_of_group(cx, args, group).await
+}
+
+async fn progress_of_group(cx: &Context, args: &ConsumerProgressArgs, group: &str) -> Outcome {
     // The group's brokers are those of its retry topic.
     cx.record_unreached_sets_of_topic(&name::retry_topic(group))
         .await?;
@@ -97,7 +100,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
     }
     let mut stats = stats?;
     stats.offset_table.retain(|queue, _| is_selected(queue));
-    let owners = if shows_clients {
+    let owners = if args.show_client_ip {
         owners(cx, group).await
     } else {
         BTreeMap::new()
@@ -112,6 +115,21 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
     received_queues.retain(|row| {
         row.waiting + row.in_flight > 0 || !row.queue.topic.starts_with(name::RETRY_PREFIX)
     });
+    let queues = queue_progress(&stats, &received_queues, &owners);
+    Ok(group_report(
+        group,
+        &queues,
+        &received_queues,
+        stats.consume_tps,
+        args.show_client_ip,
+    ))
+}
+
+fn queue_progress<'a>(
+    stats: &'a ConsumeStats,
+    received_queues: &[ReceivedQueue],
+    owners: &'a BTreeMap<MessageQueue, String>,
+) -> Vec<QueueProgress<'a>> {
     // A queue in receive mode has no single consumer offset. The broker reports the maximum offset minus the lag in its
     // place, so that RocketMQ's tools compute the right lag. Show the oldest unacknowledged offset instead.
     let oldest_unacked = BTreeMap::from_iter(
@@ -119,7 +137,7 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
             .iter()
             .map(|row| (&row.queue, row.oldest_offset)),
     );
-    let queues: Vec<_> = stats
+    stats
         .offset_table
         .iter()
         .map(|(queue, offsets)| QueueProgress {
@@ -132,19 +150,27 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
             lag: offsets.broker_offset - offsets.consumer_offset,
             client: owners.get(queue).map(String::as_str),
         })
-        .collect();
+        .collect()
+}
+
+fn group_report(
+    group: &str,
+    queues: &[QueueProgress<'_>],
+    received_queues: &[ReceivedQueue],
+    tps: f64,
+    shows_clients: bool,
+) -> Report {
     let columns = queue_columns(shows_clients);
     let total: i64 = queues.iter().map(|row| row.lag).sum();
-    let tps = stats.consume_tps;
     let mut json = json!({
         "group": group,
-        "queues": json_rows(&queues, &columns),
+        "queues": json_rows(queues, &columns),
         "diffTotal": total,
         "consumeTps": tps,
     });
-    let mut report = Report::default().columns(&queues, &columns);
+    let mut report = Report::default().columns(queues, &columns);
     if !received_queues.is_empty() {
-        json["received"] = json_rows(&received_queues, consume_mode::COLUMNS);
+        json["received"] = json_rows(received_queues, consume_mode::COLUMNS);
         report = report
             .line("")
             .line(if dialect::is_plain_mode() {
@@ -152,17 +178,17 @@ pub(crate) async fn progress(cx: &Context, args: &ConsumerProgressArgs) -> Outco
             } else {
                 "It receives single messages:"
             })
-            .columns(&received_queues, consume_mode::COLUMNS);
+            .columns(received_queues, consume_mode::COLUMNS);
     }
     // In plain mode the caller is always `group describe`, which prints the totals itself.
     if dialect::is_plain_mode() {
-        return Ok(report.with_json(json));
+        return report.with_json(json);
     }
-    Ok(report
+    report
         .with_json(json)
         .line("")
         .line(format!("Consume TPS: {tps:.2}"))
-        .line(format!("Diff Total: {total}")))
+        .line(format!("Diff Total: {total}"))
 }
 
 struct QueueProgress<'a> {

@@ -174,6 +174,13 @@ impl Copier<'_> {
         ranges
     }
 
+    /// How many bytes of these ranges are not in a part file yet.
+    fn new_bytes_in(&self, ranges: &[Range<i64>]) -> i64 {
+        let is_new = |range: &Range<i64>| !self.listing.contains_key(&Part::name_of(range.clone()));
+        let new = ranges.iter().cloned().filter(is_new);
+        new.map(|range| range.end - range.start).sum()
+    }
+
     /// Copies a range of the log, normally as one part.
     async fn copy(&self, range: Range<i64>) -> Result<Copied, Failure> {
         let bytes = self.source.read_log(range.clone()).await?;
@@ -370,25 +377,8 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     }
     // The answer's header has the range of the log, and its body is the compressed queue list.
     let answer = source.ask(Command::request(request::BEGIN_BACKUP)).await?;
-    let unconfirmed_reason = answer.ext.contains(UNCONFIRMED_FIELD).then(|| {
-        format!("the other members have not confirmed the end of the log of {addr}, so a failover may remove it")
-    });
-    if let Some(why) = unconfirmed_reason
-        .as_ref()
-        .filter(|_| previous_manifest.is_some())
-    {
-        return Err(Failure::Refused(format!(
-            "{why}, and no later run could continue this backup. It is unchanged: try again, or rescue that broker's \
-             messages with a new backup"
-        )));
-    }
-    let log_info = answer
-        .header()
-        .ok()
-        .filter(|log_info: &BeginBackupResponse<'_>| {
-            manifest::is_valid_log_range(log_info.file_size, log_info.first..log_info.end)
-        })
-        .ok_or_else(|| Failure::Refused(format!("the answer of {addr} is damaged")))?;
+    let unconfirmed_warning = check_confirmed(&answer, addr, previous_manifest.as_ref())?;
+    let log_info = read_log_info(&answer, addr)?;
     let users = match &passphrase {
         Some(_) => Some(Users::fetch(cx, addr, log_info.time).await?),
         None => None,
@@ -420,10 +410,7 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     let missing = copier.missing_ranges(&with_progress);
     let mut notify_error = None;
     let copied = if cx.dry_run {
-        let is_new =
-            |range: &Range<i64>| !copier.listing.contains_key(&Part::name_of(range.clone()));
-        let new = missing.into_iter().filter(is_new);
-        new.map(|range| range.end - range.start).sum()
+        copier.new_bytes_in(&missing)
     } else {
         let copied = copier
             .copy_all(&missing, &manifest.runs, &mut progress)
@@ -454,11 +441,41 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
         &progress.damaged_ranges,
     );
     Ok(report
-        .with_warnings(
-            unconfirmed_reason
-                .map(|why| format!("{why}: later runs may have to begin a new backup")),
-        )
+        .with_warnings(unconfirmed_warning)
         .with_warnings(notify_error))
+}
+
+/// If the end of the broker's log is not confirmed, refuses to continue a backup, and returns a warning for a new one.
+fn check_confirmed(
+    answer: &Command,
+    addr: &str,
+    previous_manifest: Option<&Manifest>,
+) -> Result<Option<String>, Failure> {
+    if !answer.ext.contains(UNCONFIRMED_FIELD) {
+        return Ok(None);
+    }
+    let why = format!(
+        "the other members have not confirmed the end of the log of {addr}, so a failover may remove it"
+    );
+    if previous_manifest.is_some() {
+        return Err(Failure::Refused(format!(
+            "{why}, and no later run could continue this backup. It is unchanged: try again, or rescue that broker's \
+             messages with a new backup"
+        )));
+    }
+    Ok(Some(format!(
+        "{why}: later runs may have to begin a new backup"
+    )))
+}
+
+fn read_log_info<'a>(answer: &'a Command, addr: &str) -> Result<BeginBackupResponse<'a>, Failure> {
+    answer
+        .header()
+        .ok()
+        .filter(|log_info: &BeginBackupResponse<'_>| {
+            manifest::is_valid_log_range(log_info.file_size, log_info.first..log_info.end)
+        })
+        .ok_or_else(|| Failure::Refused(format!("the answer of {addr} is damaged")))
 }
 
 fn run_report(
