@@ -48,6 +48,7 @@
 //! - A *standby* is a copy of a set at a second site. When that site takes over, a *fence* in the catalog closes the
 //!   first site to producers and consumers.
 //! - A *fork* is a point at which the log went on after it had lost its end.
+//! - A damaged part of the log is *undecided* until it is repaired or *given up*. Readers skip a part that is given up.
 //!
 //! Metadata:
 //!

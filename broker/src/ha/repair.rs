@@ -1,9 +1,8 @@
 //! A background task that repairs damaged parts of the commit log with copies from the other members of the set.
 //!
 //! A reader that meets an invalid record only reports its offset, and each round of the task verifies those reports.
-//! The store's `damage()` lists the parts that really are damaged, including those that recovery found at startup. A
-//! part is *undecided* until it is repaired or given up, and each round looks for an intact copy of it. Readers skip a
-//! part that is given up.
+//! The store's `damage()` lists the parts that really are damaged, including those that recovery found at startup.
+//! Each round looks for an intact copy of every undecided part.
 
 use std::sync::Arc;
 use std::time::Duration;

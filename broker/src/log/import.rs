@@ -1,4 +1,4 @@
-//! At startup, imports the JSON files in `config/` that are *foreign*: not this broker's own exports (see `exports`).
+//! At startup, imports the JSON files in `config/` that `exports` finds to be foreign.
 
 use std::collections::BTreeSet;
 use std::path::Path;

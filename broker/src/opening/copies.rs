@@ -3,9 +3,6 @@
 //!
 //! The store is reopened after each round of patches, so that recovery sees the repaired records.
 //!
-//! A damaged range is *undecided* until it is repaired or given up. Consumers skip the messages of a range that was
-//! given up.
-//!
 //! If recovery finds damage at the end of the log, it truncates the log there, and lists the lost tail as a range in
 //! the state `LostEnd`.
 

@@ -35,15 +35,14 @@ pub(crate) fn update(cx: &mut RequestContext<'_, '_>, request: &Command) -> Resu
     Ok(())
 }
 
-/// Here *confirmed* means that the sender awaits the answer.
 fn commit_kind(request: &Command) -> CommitKind {
     // RocketMQ's Go client never awaits the answer, but does not flag its commits as one-way.
     if request.is_oneway() || request.language == Language::Go {
-        CommitKind::Unconfirmed
+        CommitKind::Oneway
     } else if has_consumer_mark(request) {
-        CommitKind::ConfirmedByConsumer
+        CommitKind::AwaitedByConsumer
     } else {
-        CommitKind::Confirmed
+        CommitKind::Awaited
     }
 }
 

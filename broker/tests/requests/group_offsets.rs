@@ -66,16 +66,16 @@ async fn query(wire: &mut Wire, queue_id: i32) -> Option<i64> {
 }
 
 async fn commit(wire: &mut Wire, offset: i64) {
-    ok(&wire.call(&confirmed_commit(offset)).await);
+    ok(&wire.call(&awaited_commit(offset)).await);
 }
 
-fn confirmed_commit(offset: i64) -> Command {
+fn awaited_commit(offset: i64) -> Command {
     about(request::UPDATE_CONSUMER_OFFSET, 0).with_ext("commitOffset", &offset.to_string())
 }
 
 /// The broker answers a commit of the Go client, but treats it as one-way, so it waits for nothing.
 fn one_way_commit(offset: i64) -> Command {
-    let mut commit = confirmed_commit(offset);
+    let mut commit = awaited_commit(offset);
     commit.language = Language::Go;
     commit
 }
@@ -308,8 +308,8 @@ async fn a_one_way_commit_beside_a_seek_does_not_undo_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_confirmed_commit_beside_a_seek_does_not_undo_it() {
-    assert_seeks_hold_against(confirmed_commit(3)).await;
+async fn an_awaited_commit_beside_a_seek_does_not_undo_it() {
+    assert_seeks_hold_against(awaited_commit(3)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -425,7 +425,7 @@ async fn a_consumer_whose_first_request_after_a_restore_is_a_commit_is_not_taken
     let original = with_old_topic(Harness::start(&[]).await).await;
     let broker = backup(&original).await;
     send(&broker, 5).await;
-    let by_tool = || confirmed_commit(6);
+    let by_tool = || awaited_commit(6);
     let by_go = one_way_commit(6);
     let by_our_client = by_tool().with_ext(BY_CONSUMER_FIELD, "true");
     for (commit, stored) in [(by_go, 3), (by_our_client, 3), (by_tool(), 6)] {
@@ -480,7 +480,7 @@ async fn a_forwarded_commit_of_a_consumer_is_not_taken_for_an_operators() {
     master.create_topic("T", QUEUES).await;
     send(&master, 5).await;
 
-    let commit_in = |queue_id: &str| confirmed_commit(3).with_ext("queueId", queue_id);
+    let commit_in = |queue_id: &str| awaited_commit(3).with_ext("queueId", queue_id);
     let (after_pull, mut one_way, by_tool) = (commit_in("0"), commit_in("1"), commit_in("2"));
     one_way.mark_oneway();
     ok(&wire.call(&after_pull).await);
@@ -571,9 +571,9 @@ async fn a_commit_during_the_deletion_of_its_topic_skips_nothing_of_the_next_top
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_confirmed_commit_that_waits_for_the_deletion_skips_nothing_of_the_next_topic() {
+async fn an_awaited_commit_that_waits_for_the_deletion_skips_nothing_of_the_next_topic() {
     let mut deletion = HeldDeletion::begin().await;
-    let opaque = deletion.consumer.write(&confirmed_commit(3)).await;
+    let opaque = deletion.consumer.write(&awaited_commit(3)).await;
     deletion.finish().await;
     ok(&deletion.consumer.answer(opaque).await);
     deletion.assert_next_topic_is_read_from_its_start().await;

@@ -20,7 +20,7 @@ use super::Positions;
 const UNKNOWN_OFFSET_DIVISOR: usize = 10;
 
 impl Positions {
-    /// Buffers an `Unconfirmed` commit. Any other commit is journaled at once, and its answer must wait until the
+    /// Buffers a `Oneway` commit. Any other commit is journaled at once, and its answer must wait until the
     /// returned change is durable.
     pub(crate) fn commit(
         &self,
@@ -30,7 +30,7 @@ impl Positions {
     ) -> Result<PendingChange, Refusal> {
         let (group, topic, queue_id) = (header.consumer_group, header.topic, header.queue_id);
         let queue = GroupQueue::new(group, topic, queue_id);
-        if kind != CommitKind::Unconfirmed {
+        if kind != CommitKind::Oneway {
             // A broker that cannot store commits must refuse this one, even if `judge_commit` would ignore its offset.
             drop(self.log.writer()?);
         }
@@ -43,7 +43,7 @@ impl Positions {
         if !is_by_operator {
             self.start_if_new(reads, queue, offset);
         }
-        if kind == CommitKind::Unconfirmed {
+        if kind == CommitKind::Oneway {
             if self.config.get().is_slave() {
                 self.commit_on_slave(group, topic, queue_id, offset);
             } else {

@@ -53,15 +53,14 @@ pub(crate) struct PullOffset {
     pub(crate) may_wait: bool,
 }
 
-/// Here *confirmed* means that the broker answers the commit. It does not refer to replication.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CommitKind {
     /// The commit expects no answer, or is part of a pull. Only consumers send such commits.
-    Unconfirmed,
+    Oneway,
     /// The sender awaits the answer, and identifies itself as a consumer.
-    ConfirmedByConsumer,
+    AwaitedByConsumer,
     /// A consumer or a tool awaits the answer.
-    Confirmed,
+    Awaited,
 }
 
 /// How to get a consumer to another offset.
@@ -236,7 +235,7 @@ impl Positions {
         queue: GroupQueue<'_>,
         kind: CommitKind,
     ) -> bool {
-        kind == CommitKind::Confirmed
+        kind == CommitKind::Awaited
             && !reads.read(queue).has_pulled
             && self.membership(reads, queue).is_none()
     }

@@ -57,7 +57,7 @@ impl Pulls {
                 commit_queue,
                 plan.history,
                 header.commit_offset,
-                CommitKind::Unconfirmed,
+                CommitKind::Oneway,
             )
         });
         let queue = GroupQueue::new(plan.consumer_group(), topic, queue_id);

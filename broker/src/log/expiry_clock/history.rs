@@ -6,7 +6,7 @@ use crate::state::{Correction, Corrections};
 pub(super) struct ClockHistory {
     /// A recent reading of the wall clock, from which the next start computes the downtime.
     pub(super) last_seen_ms: i64,
-    /// `Some` after a jump of the wall clock (a *step*), until the broker trusts that clock again.
+    /// `Some` from the start of a step until the broker trusts the wall clock again.
     pub(super) step: Option<ClockStep>,
     /// The ranges of the commit log whose timestamps are too early, and by how much.
     pub(super) corrections: Corrections,

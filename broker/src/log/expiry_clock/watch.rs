@@ -3,9 +3,9 @@
 //! A message's age is the wall clock minus its timestamp, so a clock that jumps a week ahead would expire a week of
 //! messages early. There are two defences:
 //!
-//! - A jump of the clock begins a *step*. Expiry is suspended until the step is undone, or until the clock has kept its
-//!   new time for a *probation* period. Further jumps in that time count as part of the same step. A clock that is
-//!   ahead of the name servers (*skew*) suspends expiry too.
+//! - After a step, expiry is suspended until the step is undone, or until the clock has kept its new time for a
+//!   *probation* period. Further jumps in that time count as part of the same step. A clock that is ahead of the name
+//!   servers (*skew*) suspends expiry too.
 //! - Once expiry resumes, a correction keeps the jump from making messages look older. The correction says that the
 //!   timestamps in a range of the log may be up to `behind_ms` too early, and that all those messages were stored by
 //!   `latest_ms`.
