@@ -150,7 +150,7 @@ impl SourceTree {
         });
     }
 
-    /// Fails if a module outside of `allowed` has a `use` of another crate that contains one of `words`.
+    /// Fails if a module outside of `allowed` names one of `words` in a top-level `use` other than `use crate::…`.
     #[track_caller]
     pub fn assert_only_in(&self, allowed: &[&str], words: &[&str]) {
         let mut found = Vec::new();

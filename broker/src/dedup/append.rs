@@ -162,7 +162,7 @@ impl Dedup {
         candidates
     }
 
-    /// The store makes this check in every append, but a duplicate is acknowledged without an append.
+    /// Only a master may acknowledge a send. Every append checks that, but a duplicate is acknowledged without one.
     /// `check_journal` passes even on a full disk, which is right because a duplicate needs no space.
     pub(super) fn check_is_master(&self) -> Result<(), Refusal> {
         self.log.check_changes_allowed()?;

@@ -20,8 +20,8 @@ impl Log {
     /// period during which archived messages below the watermark can be recovered.
     ///
     /// With `before_ms`, the period ends only for the segments that begin before that time. The caller passes
-    /// `before_ms` if expiry has already moved the watermark beyond the time up to which the operator purges. The later
-    /// messages have merely expired, and must stay recoverable.
+    /// `before_ms` if expiry has already hidden messages that are newer than those to be purged. They have merely
+    /// expired, and must stay recoverable.
     pub(crate) fn record_purge(
         &self,
         topic: &str,
@@ -80,8 +80,8 @@ impl Log {
     }
 }
 
-/// Whether the target topic of a delayed or transactional record was deleted after the record was stored. A retry is
-/// also deleted with its original topic, since consumers see it as a message of that topic.
+/// Whether the target topic of a waiting message was deleted after the record was stored. A retry is also deleted with
+/// its original topic, since consumers see it as a message of that topic.
 ///
 /// A deletion covers only the records stored before it. A caller that appends a copy of the record must therefore hold
 /// the journal's writer from this check until the append. Otherwise the topic could be deleted in between, and the copy

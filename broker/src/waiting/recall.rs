@@ -107,7 +107,8 @@ impl Waiting {
             // The message is not due by this clock, but a former master with a faster clock may have delivered it. If
             // retention has since deleted the copies, it may have deleted the delivered record too.
             let is_within_skew = handle.due_ms - self.clock.now_ms() < MAX_CLOCK_SKEW_MS;
-            if copies.is_empty() && is_within_skew && self.store.log().min_offset().get() > 0 {
+            let has_retention_deleted = self.store.log().min_offset().get() > 0;
+            if copies.is_empty() && is_within_skew && has_retention_deleted {
                 return Err(recall_refusal(
                     "the message does not wait at this broker, and retention has deleted the part of the log that \
                      tells whether it was delivered",

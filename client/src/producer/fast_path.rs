@@ -1,6 +1,6 @@
 //! The fast path of a send: one message in one attempt, encoded directly into the connection's buffer almost without
-//! allocations. All other cases take the slow path in `send`: hooks, compression, a missing route or connection, and
-//! a failed attempt.
+//! allocations. The slow path in `send` takes what `may_take_fast_path` excludes, and takes over if a route or a
+//! connection is missing, or if the attempt fails.
 
 use std::cell::RefCell;
 use std::ops::ControlFlow;
@@ -38,7 +38,7 @@ thread_local! {
 }
 
 impl Destinations {
-    /// `None` if a master is unknown or not connected, or if all masters are hung.
+    /// `None` if the topic is invalid or forbidden, if a master is unknown or not connected, or if all are hung.
     fn new(shared: &ProducerState, topic: &str) -> Option<Self> {
         name::check_topic(topic).ok()?;
         name::check_send_allowed(topic).ok()?;

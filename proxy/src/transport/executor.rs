@@ -41,6 +41,7 @@ pub async fn run_with_calls<C: Future>(
             // A panic ends only its own call.
             calls.push(AssertUnwindSafe(call).catch_unwind());
         }
+        // A new call can wake this task only after its first poll.
         while let Poll::Ready(Some(_)) = calls.poll_next_unpin(cx) {}
         output
     })
