@@ -165,7 +165,7 @@ fn minimq(arguments: &[&str]) -> (Program, String) {
     (program, said)
 }
 
-/// Runs the program to its end. Returns its error output.
+/// Runs `minimq`, which must end with status 1. Returns its error output.
 fn fails(arguments: &[&str]) -> String {
     let mut child = Process::new(env!("CARGO_BIN_EXE_minimq"))
         .args(arguments)
@@ -243,12 +243,12 @@ async fn three_name_servers_elect_the_masters_and_change_them_on_request() {
             .next()?
             .master_address
     };
-    let is_master = async |address: &str| {
+    let until_master = async |address: &str| {
         let is_it = async || master().await.as_deref() == Some(address);
         WAIT.until_async(&format!("{address} is master"), is_it)
             .await;
     };
-    is_master(&cluster.brokers()[0]).await;
+    until_master(&cluster.brokers()[0]).await;
     // A leader refuses if the others do not confirm it in time.
     let elect = async |id: i64| {
         let answer = async || {
@@ -263,18 +263,19 @@ async fn three_name_servers_elect_the_masters_and_change_them_on_request() {
         };
         WAIT.until_async("a name server leads", answer).await
     };
-    let refused = elect(7).await.unwrap_err().to_string();
+    let unknown_member = 7;
+    let refused = elect(unknown_member).await.unwrap_err().to_string();
     assert!(refused.contains("does not report"), "{refused}");
     // The broker itself does not decide.
     let refused = admin.elect_master(&cluster.slaves()[0], true).await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("name servers elect"), "{refused}");
     elect(2).await.unwrap();
-    is_master(&cluster.slaves()[1]).await;
+    until_master(&cluster.slaves()[1]).await;
     cluster.stop().await;
 }
 
-async fn is_master_with_a_slave(admin: &minimq_client::admin::Admin, broker: &str) {
+async fn until_master_with_a_slave(admin: &minimq_client::admin::Admin, broker: &str) {
     let mut last = None;
     let found = WAIT.attempt_async(async || {
         let state = last.insert(admin.replication(broker).await).as_ref();
@@ -295,11 +296,11 @@ async fn a_master_that_hands_over_becomes_a_slave_without_a_restart_of_the_clust
     let client = minimq_client::Client::connect(cluster.name_server()).await;
     let admin = client.unwrap().admin();
     let sender = Client::new(ClientConfig::default()).unwrap();
-    // Master and slave change places, twice.
+    // Master and slave change places three times.
     let turns = [(&first, &second), (&second, &first), (&first, &second)];
     for (turn, (master, slave)) in turns.into_iter().enumerate() {
         // The send only succeeds if the slave has the message.
-        is_master_with_a_slave(&admin, master).await;
+        until_master_with_a_slave(&admin, master).await;
         send_and_pull(&sender, master, &format!("Turn{turn}")).await;
         let elected = admin.elect_master(slave, false).await.unwrap();
         assert!(elected.handed_over, "{elected:?}");
@@ -309,7 +310,7 @@ async fn a_master_that_hands_over_becomes_a_slave_without_a_restart_of_the_clust
     let cluster = builder().start().await.unwrap();
     let admin = minimq_client::Client::connect(cluster.name_server()).await;
     let admin = admin.unwrap().admin();
-    is_master_with_a_slave(&admin, &cluster.brokers()[0]).await;
+    until_master_with_a_slave(&admin, &cluster.brokers()[0]).await;
     assert!(
         !admin
             .replication(&cluster.slaves()[0])
@@ -322,7 +323,7 @@ async fn a_master_that_hands_over_becomes_a_slave_without_a_restart_of_the_clust
 
 #[test]
 fn the_program_warns_of_slaves_that_do_not_connect() {
-    // This name server accepts connections, but never answers.
+    // The slave takes this listener for its master. It accepts connections, but never answers.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let elsewhere = format!("haMasterAddress={}", silent.local_addr().unwrap());
     let start = ["--memory", "--port", "0", "--filter-servers", "0"];

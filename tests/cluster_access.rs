@@ -2,7 +2,7 @@
 
 use minimq::{Cluster, Role};
 use minimq_protocol::Command;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::PullMessageRequest;
 use minimq_remoting::{Credentials, RequestSigner};
 use minimq_testkit::Program;
@@ -28,6 +28,7 @@ fn assert_filter_server_is_closed(cluster: &Cluster) {
         ..Default::default()
     };
     let pull = Command::request_with(request::PULL_MESSAGE, &header);
+    // Only a pull that has passed access control is told that its group has no filter.
     let is_let_in = |pull| {
         call(&cluster.filter_servers()[0], &pull)
             .remark()
@@ -64,10 +65,13 @@ async fn accounts_close_name_servers_and_filter_servers_also_after_their_restart
                 .remark()
                 .contains("accessKey")
         );
-        assert_eq!(call(cluster.name_server(), &signed(delete)).code, 0);
+        assert_eq!(
+            call(cluster.name_server(), &signed(delete)).code,
+            response::SUCCESS
+        );
         let route = Command::request(request::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", "broker-a");
         until("the broker's registration", || {
-            call(cluster.name_server(), &route).code == 0
+            call(cluster.name_server(), &route).code == response::SUCCESS
         });
         assert_filter_server_is_closed(&cluster);
     };

@@ -32,8 +32,7 @@ async fn consumer(client: &Client, filter: Filter) -> PullConsumer {
     consumer.start().await.unwrap()
 }
 
-/// Waits until the consumer has got all of these bodies.
-async fn gets(consumer: &PullConsumer, bodies: &[&str]) {
+async fn until_received(consumer: &PullConsumer, bodies: &[&str]) {
     let mut missing = bodies.to_vec();
     WAIT.until_async(&format!("{bodies:?} arrive"), async || {
         for message in consumer.poll(Duration::from_millis(200)).await.unwrap() {
@@ -50,6 +49,7 @@ async fn each_role_comes_back_with_its_addresses_and_files() {
     let builder = builder.set("metricsExporterType", "PROM");
     let cluster = builder.start().await.unwrap();
     send(&cluster, "before").await.unwrap();
+    // Those of the name server, the master, the slave, and then the two filter servers.
     let metrics = cluster.metrics();
     let roles = [
         (Role::NameServer(0), cluster.name_server(), &metrics[0]),
@@ -76,7 +76,7 @@ async fn each_role_comes_back_with_its_addresses_and_files() {
         }
     }
     let client = Client::connect(cluster.name_server()).await.unwrap();
-    gets(&consumer(&client, Filter::all()).await, &["before"]).await;
+    until_received(&consumer(&client, Filter::all()).await, &["before"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -103,12 +103,12 @@ async fn a_consumer_with_a_filter_goes_on_after_restarts() {
     let client = client.build().await.unwrap();
     let module = include_str!("../filtersrv/examples/sequence_id.wat");
     let consumer = consumer(&client, Filter::wasm(module)).await;
-    gets(&consumer, &["before"]).await;
+    until_received(&consumer, &["before"]).await;
     for role in [Role::FilterServer(0), Role::Broker(0)] {
         cluster.restart_role(role).await.unwrap();
         let body = format!("after {role:?}");
         send(&cluster, &body).await.unwrap();
-        gets(&consumer, &[&body]).await;
+        until_received(&consumer, &[&body]).await;
     }
 }
 
@@ -136,7 +136,7 @@ async fn a_stopped_master_of_an_elected_set_is_replaced_and_returns_as_a_slave()
         state.is_ok_and(|state| state.in_sync_slave_nums == 2)
     })
     .await;
-    gets(
+    until_received(
         &consumer(&client, Filter::all()).await,
         &["before", "after"],
     )
@@ -170,7 +170,7 @@ async fn a_role_that_is_missing_or_cannot_start_is_named() {
     let text = error.to_string();
     assert!(text.contains(address) && text.contains("in use"), "{text}");
     drop(squatter);
-    // A process that another test starts has a copy of the socket for a moment.
+    // The port may stay in use for a moment: a process that another test is starting has a copy of the socket.
     let started = async || cluster.start_role(Role::Broker(0)).await.is_ok();
     WAIT.until_async("the broker starts", started).await;
     assert_eq!(&send(&cluster, "after").await.unwrap(), address);

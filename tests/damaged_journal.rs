@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command as Process, Output};
 
 use minimq_protocol::body::ArchiveCheck;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::SendMessageRequest;
 use minimq_protocol::message::{SEAL_LEN, Verdict, VerifyBody, check};
 use minimq_protocol::name::JOURNAL_TOPIC;
@@ -18,13 +18,20 @@ use crate::broker_process::{Wire, broker_command, start_broker};
 
 /// Small files, because a start after a kill rewrites all slots of the index.
 const FILES: [&str; 2] = ["mappedFileSizeCommitLog=65536", "maxHashSlotNum=1000"];
-/// Where the checksum and the body of a journal record begin.
+
+// Offsets in a journal record. `broker/store/README.md` has its layout.
+const IN_MAGIC_CODE: usize = 5;
 const CRC_AT: usize = 8;
+const IN_BORN_TIME: usize = 47;
 const BODY_AT: usize = 88;
+const IN_FIRST_CHANGE: usize = 120;
+
+/// The exit status of `storeVerify` for a damaged store.
+const DAMAGE_FOUND: i32 = 4;
 
 fn call(broker: &Program, request: &Command) -> Command {
     let answer = Wire::connect(&broker.address).unwrap().call(request);
-    assert_eq!(answer.code, 0, "{}", answer.remark());
+    assert_eq!(answer.code, response::SUCCESS, "{}", answer.remark());
     answer
 }
 
@@ -84,6 +91,7 @@ fn said(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
+/// Starts a broker that must refuse to run. Returns what it says.
 fn refusal(store: &Path) -> String {
     let mut broker = Program::spawn(broker_command(store, &FILES));
     assert_eq!(broker.wait().code(), Some(1));
@@ -108,20 +116,20 @@ fn verify(store: &Path) -> Output {
 
 #[test]
 fn each_start_names_a_damaged_record_until_a_repair_has_listed_the_loss() {
-    assert_named_until_repaired(&[("Middle", 120)]);
+    assert_named_until_repaired(&[("Middle", IN_FIRST_CHANGE)]);
 }
 
 #[test]
 #[ignore = "starts a broker fifty times; .ci/run runs it"]
 fn each_start_names_a_damaged_record_wherever_it_is_and_whichever_part_is_damaged() {
-    // The last record is cut off by the first start. The first one is a part of the snapshot.
+    // The first start cuts off the record with "Last". "TBW102" is in a part of the snapshot.
     assert_named_until_repaired(&[
-        ("Middle", 5),
+        ("Middle", IN_MAGIC_CODE),
         // Only the seal covers its born time.
-        ("Middle", 47),
-        ("Last", 120),
-        ("Last", 5),
-        ("TBW102", 120),
+        ("Middle", IN_BORN_TIME),
+        ("Last", IN_FIRST_CHANGE),
+        ("Last", IN_MAGIC_CODE),
+        ("TBW102", IN_FIRST_CHANGE),
     ]);
 }
 
@@ -132,7 +140,7 @@ fn assert_named_until_repaired(cases: &[(&str, usize)]) {
         let store = store.path();
         let at = change_record(store, text, |record, _| record[place] ^= 1);
         let named = format!("the journal record at offset {at} is damaged");
-        assert_eq!(verify(store).status.code(), Some(4));
+        assert_eq!(verify(store).status.code(), Some(DAMAGE_FOUND));
         for _ in 0..2 {
             let refusal = refusal(store);
             assert!(
@@ -178,7 +186,7 @@ fn the_last_record_before_a_kill_is_not_skipped_wherever_it_is_damaged() {
         let mut wire = Wire::connect(&broker.address).unwrap();
         let mut send = |number| {
             wire.send(number, 0, "message".to_owned()).unwrap();
-            assert_eq!(wire.next().unwrap().code, 0);
+            assert_eq!(wire.next().unwrap().code, response::SUCCESS);
         };
         // The first send makes the topic, which is a change of its own.
         send(0);
@@ -188,7 +196,8 @@ fn the_last_record_before_a_kill_is_not_skipped_wherever_it_is_damaged() {
         }
         broker.kill();
         // The body, the last letter of the topic and, if a message shows where the record ends, the length of the body.
-        let mut places: Vec<fn(usize) -> usize> = vec![|_| 120, |len| len - SEAL_LEN - 3];
+        let mut places: Vec<fn(usize) -> usize> =
+            vec![|_| IN_FIRST_CHANGE, |len| len - SEAL_LEN - 3];
         if has_message_behind {
             places.push(|_| BODY_AT - 1);
         }
@@ -206,7 +215,7 @@ fn the_last_record_before_a_kill_is_not_skipped_wherever_it_is_damaged() {
             });
             let named = format!("the journal record at offset {at} is damaged");
             let case = format!("{has_message_behind} {number}");
-            assert_eq!(verify(&copy).status.code(), Some(4), "{case}");
+            assert_eq!(verify(&copy).status.code(), Some(DAMAGE_FOUND), "{case}");
             assert!(refusal(&copy).contains(&named), "{case}");
             assert!(said(&verify(&copy)).contains(&named), "{case}");
         }
@@ -227,7 +236,7 @@ fn a_repair_lists_a_change_whose_damage_makes_it_look_like_a_part_of_a_snapshot(
 fn a_repair_without_the_size_of_the_log_files_names_it_and_changes_nothing() {
     let store = store();
     let store = store.path();
-    change_record(store, "Middle", |record, _| record[120] ^= 1);
+    change_record(store, "Middle", |record, _| record[IN_FIRST_CHANGE] ^= 1);
     assert!(refusal(store).contains(&format!("--set {}`", FILES[0])));
     let longer = ["mappedFileSizeCommitLog=131072"];
     let repaired = broker_command(store, &longer)
@@ -249,11 +258,14 @@ fn a_kind_of_change_of_a_later_release_is_skipped_by_no_start_and_no_repair() {
     let store = store.path();
     assert!(verify(store).status.success());
     let at = change_record(store, "Middle", |record, body| {
-        // The first change begins after the 18 bytes of the head.
-        record[body.start + 18] = 200;
+        // The first change begins with its kind, after the 18 bytes of the head.
+        let unknown_kind = 200;
+        record[body.start + 18] = unknown_kind;
+        // Both checksums must fit, or else the record would count as damaged.
         let sum = crc::body_crc(&record[body]).to_be_bytes();
         record[CRC_AT..CRC_AT + 4].copy_from_slice(&sum);
         let (covered, seal) = record.split_last_chunk_mut::<SEAL_LEN>().unwrap();
+        // After its name, a seal has ten decimal digits, the lowest first.
         let digits = &mut seal[9..19];
         digits.copy_from_slice(format!("{:010}", crc::body_crc(covered)).as_bytes());
         digits.reverse();
@@ -279,7 +291,7 @@ fn a_log_whose_snapshot_was_deleted_by_hand_is_refused() {
     let mut wire = Wire::connect(&broker.address).unwrap();
     for number in 0..8 {
         wire.send(number, 0, "x".repeat(9000)).unwrap();
-        assert_eq!(wire.next().unwrap().code, 0);
+        assert_eq!(wire.next().unwrap().code, response::SUCCESS);
     }
     broker.stop();
     std::fs::remove_file(store.join("commitlog").join(format!("{:020}", 0))).unwrap();
@@ -338,6 +350,7 @@ fn a_segment_whose_record_is_lost_is_listed_or_uploaded_again() {
         );
         names.sort();
         let middle = names[1].to_str().unwrap();
+        // The name of an object begins with a log offset.
         let from = middle.split('-').next().unwrap().parse().unwrap();
         change_record_from(store, from, topic, |record, body| record[body.end - 1] ^= 1);
         if !has_object {

@@ -69,6 +69,7 @@ impl Promise {
     }
 }
 
+/// The rows of the page, by the name of the mistake that each has in an HTML comment.
 fn page() -> BTreeMap<String, Promise> {
     let text = include_str!("../docs/reference/errors.md");
     let rows = text.lines().filter(|line| line.starts_with("| "));
@@ -115,7 +116,7 @@ async fn subscribe(client: &Client, group: &str, topic: &str, filter: Filter) ->
     consumer.run(|_| async {}).await.unwrap()
 }
 
-/// Makes a mistake that needs a cluster and a client. Returns the message.
+/// Makes a mistake that needs a cluster and a client. Returns the message, or `None` for another kind of mistake.
 async fn with_a_client(id: &str, promise: &Promise, log: &Log) -> Option<String> {
     let builder = crate::cluster_builder().filter_servers(0);
     let cluster = builder.set("autoCreateTopicEnable", "false");
@@ -184,7 +185,7 @@ async fn with_a_client(id: &str, promise: &Promise, log: &Log) -> Option<String>
     Some(text)
 }
 
-/// Makes a mistake with one of the programs. Returns the message.
+/// Makes a mistake with one of the programs. Returns the message, or `None` for another kind of mistake.
 async fn with_a_program(id: &str, promise: &Promise, folder: &Path) -> Option<String> {
     let at = |name: &str| folder.join(name).display().to_string();
     let data = minimq::Data::Folder(folder.join(format!("cluster-{id}")));

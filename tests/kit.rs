@@ -65,6 +65,7 @@ fn every_test_file_is_a_module_of_its_program() {
             let name = path.file_stem().unwrap().to_str().unwrap();
             let is_module =
                 path.extension().is_some_and(|end| end == "rs") || path.join("mod.rs").exists();
+            // `without_filters.rs` is a test program of its own.
             if is_module && !["main", "mod", "without_filters"].contains(&name) {
                 let is_listed = list.contains(&format!("mod {name};"));
                 assert!(is_listed, "{} needs a `mod` line", path.display());

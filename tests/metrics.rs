@@ -13,7 +13,7 @@ use minimq_testkit::{Keys, ports};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const PATIENCE: Duration = Duration::from_secs(20);
-/// How `/readyz` begins if a server lacks nothing but others.
+/// How the body of `/readyz` begins if a server only waits for other servers. It is then ready, but not healthy.
 const WAITING: &str = "waiting for other servers: ";
 
 /// Series of RocketMQ 5.x that are missing here or differ, with the reason.
@@ -204,6 +204,7 @@ fn expected() -> BTreeMap<String, Shape> {
     rows.filter(|row| !row.starts_with('#')).map(row).collect()
 }
 
+/// Its `metrics()` are those of the name server, the broker, any slave, and the filter server, in this order.
 fn cluster() -> ClusterBuilder {
     crate::cluster_builder()
         .set("metricsExporterType", "PROM")
@@ -281,8 +282,8 @@ async fn each_server_reports_whether_it_runs_and_is_ready_or_why_not() {
         let (head, _) = ask(address, "POST /metrics").await;
         assert!(head.starts_with("HTTP/1.1 405"), "{head}");
     }
-    let later = "4102444800000";
-    let closed = self::cluster().set("startAcceptSendRequestTimeStamp", later);
+    let year_2100 = "4102444800000";
+    let closed = self::cluster().set("startAcceptSendRequestTimeStamp", year_2100);
     let closed = closed.start().await.unwrap();
     let (head, body) = ask(&closed.metrics()[1], "GET /readyz").await;
     assert!(head.starts_with("HTTP/1.1 503"), "{head}");
@@ -290,7 +291,7 @@ async fn each_server_reports_whether_it_runs_and_is_ready_or_why_not() {
     let (head, _) = ask(&closed.metrics()[1], "GET /healthz").await;
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
 
-    // The master of this slave may be started only when the slave is ready.
+    // A slave without a master counts as ready, because its master may not be started before that.
     let slave = self::cluster()
         .set("brokerRole", "SLAVE")
         .set("brokerId", "1");
@@ -308,6 +309,7 @@ async fn a_server_that_cannot_do_its_job_is_neither_ready_nor_healthy() {
     };
     let client = Client::connect(cluster.name_server()).await.unwrap();
     let admin = client.admin();
+    // The permission 4 is read-only, 2 is write-only, and 6 allows both.
     for (permission, status, words, healthy, writable) in [
         ("4", 503, "read-only", 0.0, 0.0),
         ("2", 503, "consumers are refused", 0.0, 1.0),
@@ -606,6 +608,7 @@ async fn a_filter_server_reports_the_results_of_each_filter() {
         ("consumer_group", "filtered"),
         ("class_name", "org.example.SequenceId"),
     ];
+    // The counts are cumulative: kept, dropped and failed so far.
     for (sequence_id, counts) in [
         ("12", [1.0, 0.0, 0.0]),
         ("13", [1.0, 1.0, 0.0]),
@@ -616,7 +619,7 @@ async fn a_filter_server_reports_the_results_of_each_filter() {
         figures_show(&cluster.metrics()[2], |text| {
             let names = ["kept_messages", "dropped_messages", "failures"].into_iter();
             let one = |name| values(text, &format!("minimq_filter_{name}_total"), &labels);
-            // A message for which the filter fails is filtered again.
+            // Counts are capped at 1, because a message for which the filter fails is filtered again and again.
             names
                 .map(one)
                 .zip(counts)
@@ -625,6 +628,7 @@ async fn a_filter_server_reports_the_results_of_each_filter() {
         .await;
     }
     let text = metrics(&cluster.metrics()[2]).await;
+    // One series for the median, and one for the 99th percentile.
     let times = values(&text, "minimq_filter_message_seconds", &labels);
     assert!(
         times.len() == 2 && times.iter().all(|time| *time > 0.0),
@@ -713,7 +717,7 @@ async fn only_a_backup_that_succeeds_shows_in_the_metrics() {
             values(&text, "minimq_backup_last_success_timestamp_seconds", &[])[0],
         )
     };
-    // A run to this folder fails only after it has copied the log.
+    // A file has the name of the folder `queues`, so a run fails only after it has copied the log.
     std::fs::create_dir(folder.path().join("blocked")).unwrap();
     std::fs::write(folder.path().join("blocked/queues"), "").unwrap();
     for (words, error) in [

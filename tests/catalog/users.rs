@@ -20,8 +20,12 @@ const LEAVER: Account<'static> = Account {
     secret: "secret-of-leaver",
 };
 const WAITS_FOR_EVER: &str = "catalogWaitMillis=-1";
+/// The copy that a broker keeps when it replaces a `users.json` that has changes of its own.
+const KEPT_COPY: &str = "users.json.kept-1";
+/// An exit status of `mqadmin`.
+const REFUSED: i32 = 3;
 
-fn about(code: i32, account: Account<'_>) -> Command {
+fn user_request(code: i32, account: Account<'_>) -> Command {
     Command::request(code)
         .with_ext("username", account.name)
         .with_body(json!({ "password": account.secret }).to_string())
@@ -33,7 +37,8 @@ fn quota(changes: &str) -> Command {
         .with_ext("attributes", changes)
 }
 
-fn has_quota(cluster: &TestCluster, broker: &str) -> bool {
+/// Whether the broker has the quota with the rate 7654321, a number that nothing else in its answer has.
+fn has_marker_quota(cluster: &TestCluster, broker: &str) -> bool {
     let answer = first_answer(
         cluster,
         broker,
@@ -44,13 +49,13 @@ fn has_quota(cluster: &TestCluster, broker: &str) -> bool {
 }
 
 #[track_caller]
-fn succeeds(cluster: &TestCluster, broker: &str, request: Command) {
+fn assert_succeeds(cluster: &TestCluster, broker: &str, request: Command) {
     let answer = first_answer(cluster, broker, BROKERS, &request);
     assert_eq!(answer.code, response::SUCCESS, "{broker}: {answer:?}");
 }
 
 #[track_caller]
-fn is_refused(cluster: &TestCluster, broker: &str, request: Command, words: &str) {
+fn assert_refused(cluster: &TestCluster, broker: &str, request: Command, words: &str) {
     let answer = cluster.call(broker, request);
     assert!(
         answer.code != response::SUCCESS && answer.remark().contains(words),
@@ -113,7 +118,7 @@ fn a_returning_set_and_a_new_one_never_admit_a_deleted_user() {
         .keys([WAITS_FOR_EVER])
         .start_without_catalog();
     populate(&cluster);
-    succeeds(&cluster, "a", quota("+send.rate=5"));
+    assert_succeeds(&cluster, "a", quota("+send.rate=5"));
     assert!(!users_file(&cluster, "a").contains("catalog"));
     cluster.ok("cluster init");
     let slave = cluster.define_broker("b", 1);
@@ -129,8 +134,12 @@ fn a_returning_set_and_a_new_one_never_admit_a_deleted_user() {
     cluster.start("n0");
     cluster.wait_for_registration("a");
     cluster.ok("deleteUser -c DefaultCluster -u leaver");
-    succeeds(&cluster, "a", about(request::AUTH_DELETE_USER, OPERATOR));
-    succeeds(&cluster, "a", quota("+send.rate=7654321"));
+    assert_succeeds(
+        &cluster,
+        "a",
+        user_request(request::AUTH_DELETE_USER, OPERATOR),
+    );
+    assert_succeeds(&cluster, "a", quota("+send.rate=7654321"));
 
     cluster.stop("n0");
     cluster.spawn("b");
@@ -146,15 +155,15 @@ fn a_returning_set_and_a_new_one_never_admit_a_deleted_user() {
     cluster.start("n0");
     assert!(!admits(&cluster, "b1", LEAVER));
     assert!(!admits(&cluster, "b", LEAVER));
-    assert!(has_quota(&cluster, "b"));
+    assert!(has_marker_quota(&cluster, "b"));
 
-    // Their configuration still names the operator.
+    // The configuration of new brokers still names the deleted operator as their first user.
     for id in 0..2 {
         let new = cluster.define_broker("c", id);
         cluster.spawn(&new);
         assert!(!admits(&cluster, &new, OPERATOR), "{new}");
         assert!(admits(&cluster, &new, APP), "{new}");
-        WAIT.until("the quota", || has_quota(&cluster, &new));
+        WAIT.until("the quota", || has_marker_quota(&cluster, &new));
     }
     cluster.stop("a");
     fs::remove_file(config(&cluster, "a", "users.json")).unwrap();
@@ -162,10 +171,7 @@ fn a_returning_set_and_a_new_one_never_admit_a_deleted_user() {
     assert!(!admits(&cluster, "a", OPERATOR));
     assert!(admits(&cluster, "a", APP));
     for broker in ["a", "b", "b1", "c", "c1"] {
-        assert!(
-            !config(&cluster, broker, "users.json.kept-1").exists(),
-            "{broker}"
-        );
+        assert!(!config(&cluster, broker, KEPT_COPY).exists(), "{broker}");
     }
 }
 
@@ -175,8 +181,12 @@ fn a_promoted_slave_refuses_a_user_whose_deletion_it_has_missed() {
     populate(&cluster);
     WAIT.until("the slave has the users", || admits(&cluster, "a1", APP));
     cluster.stop("a1");
-    succeeds(&cluster, "a", about(request::AUTH_DELETE_USER, LEAVER));
-    succeeds(&cluster, "a", quota("+send.rate=7654321"));
+    assert_succeeds(
+        &cluster,
+        "a",
+        user_request(request::AUTH_DELETE_USER, LEAVER),
+    );
+    assert_succeeds(&cluster, "a", quota("+send.rate=7654321"));
     cluster.kill("a");
     cluster.set_keys("a1", ["catalogWaitMillis=1000"]);
     cluster.start("a1");
@@ -185,14 +195,14 @@ fn a_promoted_slave_refuses_a_user_whose_deletion_it_has_missed() {
         first_answer(&cluster, "a1", LEAVER, &send(1)).code,
         response::NO_PERMISSION
     );
-    assert!(has_quota(&cluster, "a1"));
+    assert!(has_marker_quota(&cluster, "a1"));
 
     cluster.start("a");
-    succeeds(&cluster, "a1", about(request::AUTH_DELETE_USER, APP));
+    assert_succeeds(&cluster, "a1", user_request(request::AUTH_DELETE_USER, APP));
     // The former master restarts to truncate its log, which would end the connection of a probe.
     cluster.program("a").wait_for_output("has caught up");
     WAIT.until("the former master follows", || !admits(&cluster, "a", APP));
-    assert!(!config(&cluster, "a", "users.json.kept-1").exists());
+    assert!(!config(&cluster, "a", KEPT_COPY).exists());
 }
 
 #[test]
@@ -203,11 +213,15 @@ fn a_slave_without_a_master_refuses_deleted_users() {
     populate(&cluster);
     WAIT.until("the slave has the users", || admits(&cluster, "b1", APP));
     cluster.stop("b");
-    succeeds(&cluster, "a", about(request::AUTH_DELETE_USER, APP));
+    assert_succeeds(&cluster, "a", user_request(request::AUTH_DELETE_USER, APP));
     WAIT.until("the user is refused", || !admits(&cluster, "b1", APP));
 
     cluster.stop("b1");
-    succeeds(&cluster, "a", about(request::AUTH_DELETE_USER, LEAVER));
+    assert_succeeds(
+        &cluster,
+        "a",
+        user_request(request::AUTH_DELETE_USER, LEAVER),
+    );
     cluster.start("b1");
     WAIT.until("the user is gone", || {
         !users_file(&cluster, "b1").contains(LEAVER.name)
@@ -218,7 +232,7 @@ fn a_slave_without_a_master_refuses_deleted_users() {
         response::NO_PERMISSION
     );
     cluster.ok("electMaster -b broker-b --force");
-    succeeds(&cluster, "b1", send(1));
+    assert_succeeds(&cluster, "b1", send(1));
 }
 
 #[test]
@@ -255,13 +269,17 @@ fn a_slave_keeps_newer_users_than_its_master_until_that_has_caught_up() {
     let mut cluster = Setup::sets("a").slaves(1).users().start();
     populate(&cluster);
     let old_file = users_file(&cluster, "a");
-    succeeds(&cluster, "a1", about(request::AUTH_DELETE_USER, LEAVER));
+    assert_succeeds(
+        &cluster,
+        "a1",
+        user_request(request::AUTH_DELETE_USER, LEAVER),
+    );
     cluster.stop("n0");
     cluster.stop("a");
     write_users_file(&cluster, "a", &old_file);
     cluster.set_keys("a", ["catalogWaitMillis=0"]);
     cluster.start("a");
-    succeeds(&cluster, "a", send(1));
+    assert_succeeds(&cluster, "a", send(1));
     WAIT.until("the slave follows", || {
         cluster
             .call("a1", pull("TOOLS_CONSUMER"))
@@ -285,18 +303,18 @@ fn each_broker_accepts_a_request_whose_result_holds() {
         secret: "secret-of-new",
     };
     for request in [
-        about(request::AUTH_CREATE_USER, new),
+        user_request(request::AUTH_CREATE_USER, new),
         Command::request(request::AUTH_DELETE_ACL).with_ext("subject", "User:app"),
     ] {
         for broker in ["a1", "b", "a"] {
-            succeeds(&cluster, broker, request.clone());
+            assert_succeeds(&cluster, broker, request.clone());
         }
     }
     assert!(!admits(&cluster, "b", APP));
-    is_refused(
+    assert_refused(
         &cluster,
         "b",
-        about(
+        user_request(
             request::AUTH_CREATE_USER,
             Account {
                 secret: "other",
@@ -306,19 +324,26 @@ fn each_broker_accepts_a_request_whose_result_holds() {
         "exists already",
     );
     for (changes, is_set) in [("+send.rate=7654321", true), ("-send.rate", false)] {
-        succeeds(&cluster, "a", quota(changes));
-        WAIT.until("the other set obeys", || has_quota(&cluster, "b") == is_set);
-        succeeds(&cluster, "b", quota(changes));
+        assert_succeeds(&cluster, "a", quota(changes));
+        WAIT.until("the other set obeys", || {
+            has_marker_quota(&cluster, "b") == is_set
+        });
+        assert_succeeds(&cluster, "b", quota(changes));
     }
-    is_refused(&cluster, "a", quota("-send.rat"), "cannot be removed");
+    assert_refused(&cluster, "a", quota("-send.rat"), "cannot be removed");
 
     let changed = Account {
         secret: "secret-of-today",
         ..LEAVER
     };
+    // Each request is signed with the old password. The first set makes the change, so the next set refuses it.
     let codes = ["a", "a1", "b"].map(|broker| {
         cluster
-            .call_as(LEAVER, broker, about(request::AUTH_UPDATE_USER, changed))
+            .call_as(
+                LEAVER,
+                broker,
+                user_request(request::AUTH_UPDATE_USER, changed),
+            )
             .code
     });
     assert_eq!(
@@ -333,11 +358,11 @@ fn each_broker_accepts_a_request_whose_result_holds() {
     let run = cluster.run_as(changed, "user alter leaver -p secret-of-leaver");
     assert_eq!(run.status, 0, "{run:?}");
 
-    // More than one command holds.
+    // These users exceed `MAX_COMMAND_BYTES`, so the catalog needs several proposals for them.
     let many = Vec::from_iter((0..400).map(
         |number| json!({ "username": format!("user-{number}"), "password": "x".repeat(200) }),
     ));
-    succeeds(
+    assert_succeeds(
         &cluster,
         "a",
         Command::request(request::COPY_USERS).with_body(json!(many).to_string()),
@@ -358,10 +383,10 @@ fn no_set_changes_the_user_that_another_signs_as() {
         let settings = cluster.call("a", Command::request(request::GET_SET_SETTINGS));
         String::from_utf8_lossy(&settings.body).contains(r#"[\"operator\"]"#)
     });
-    is_refused(
+    assert_refused(
         &cluster,
         "a",
-        about(request::AUTH_DELETE_USER, OPERATOR),
+        user_request(request::AUTH_DELETE_USER, OPERATOR),
         "brokers sign as operator",
     );
 }
@@ -383,7 +408,7 @@ fn an_edited_password_is_proposed_and_other_edits_are_undone() {
     WAIT.until("the other set has the password", || {
         admits(&cluster, "a", with_secret("third"))
     });
-    assert!(!config(&cluster, "a", "users.json.kept-1").exists());
+    assert!(!config(&cluster, "a", KEPT_COPY).exists());
 
     cluster.ok("user delete leaver");
     cluster.settle();
@@ -391,7 +416,7 @@ fn an_edited_password_is_proposed_and_other_edits_are_undone() {
     WAIT.until("the edit is undone", || {
         !users_file(&cluster, "a").contains("Topic:*") && !admits(&cluster, "a", LEAVER)
     });
-    assert!(reports(&cluster, "a", "users.json.kept-1"));
+    assert!(reports(&cluster, "a", KEPT_COPY));
     assert!(admits(&cluster, "a", with_secret("third")));
 
     cluster.stop("n0");
@@ -399,10 +424,10 @@ fn an_edited_password_is_proposed_and_other_edits_are_undone() {
     WAIT.until("the edit counts", || {
         !admits(&cluster, "b", with_secret("third"))
     });
-    is_refused(
+    assert_refused(
         &cluster,
         "b",
-        about(request::AUTH_CREATE_USER, LEAVER),
+        user_request(request::AUTH_CREATE_USER, LEAVER),
         "name server",
     );
     assert!(!admits(&cluster, "b", with_secret("third")));
@@ -413,7 +438,11 @@ fn an_older_file_revives_no_user_and_is_replaced() {
     let mut cluster = Setup::sets("a").slaves(1).users().start();
     populate(&cluster);
     let older = users_file(&cluster, "a");
-    succeeds(&cluster, "a1", about(request::AUTH_DELETE_USER, LEAVER));
+    assert_succeeds(
+        &cluster,
+        "a1",
+        user_request(request::AUTH_DELETE_USER, LEAVER),
+    );
     let mut edited: serde_json::Value = serde_json::from_str(&older).unwrap();
     edited["catalog"]["id"] = json!("another");
     let of_other_catalog = edited.to_string();
@@ -458,18 +487,23 @@ fn a_master_that_cannot_write_revokes_a_user() {
         cluster.call("b", quota("+send.rate=1")).code,
         response::SUCCESS
     );
-    succeeds(&cluster, "b", about(request::AUTH_DELETE_USER, LEAVER));
+    assert_succeeds(
+        &cluster,
+        "b",
+        user_request(request::AUTH_DELETE_USER, LEAVER),
+    );
     assert!(!admits(&cluster, "b", LEAVER));
     WAIT.until("the other set obeys", || !admits(&cluster, "a", LEAVER));
 
+    // A new `users.json` is first written under this name, so a folder here makes each write fail.
     let obstacle = config(&cluster, "b", "users.json.tmp");
     fs::create_dir(&obstacle).unwrap();
-    succeeds(&cluster, "a", about(request::AUTH_DELETE_USER, APP));
+    assert_succeeds(&cluster, "a", user_request(request::AUTH_DELETE_USER, APP));
     WAIT.until("the other set obeys", || !admits(&cluster, "b", APP));
-    is_refused(
+    assert_refused(
         &cluster,
         "b",
-        about(request::AUTH_CREATE_USER, LEAVER),
+        user_request(request::AUTH_CREATE_USER, LEAVER),
         "users.json",
     );
     fs::remove_dir(&obstacle).unwrap();
@@ -477,7 +511,7 @@ fn a_master_that_cannot_write_revokes_a_user() {
         users_file(&cluster, "b").contains(LEAVER.secret)
     });
     assert!(!users_file(&cluster, "b").contains(APP.secret));
-    assert!(!config(&cluster, "b", "users.json.kept-1").exists());
+    assert!(!config(&cluster, "b", KEPT_COPY).exists());
 }
 
 #[test]
@@ -513,7 +547,7 @@ fn a_backup_has_no_password_and_revives_no_user() {
     cluster.ok("restore saved b");
     cluster.set_keys("b", [format!("initAuthenticationUser={first}")]);
     cluster.spawn("b");
-    succeeds(&cluster, "b", list.clone());
+    assert_succeeds(&cluster, "b", list.clone());
     assert_ne!(
         cluster.call_as(LEAVER, "b", list.clone()).code,
         response::SUCCESS
@@ -524,7 +558,7 @@ fn a_backup_has_no_password_and_revives_no_user() {
     cluster.ok("restore saved b --users --passphrase-file phrase");
     assert!(users_file(&cluster, "b").contains(LEAVER.secret));
     cluster.spawn("b");
-    succeeds(&cluster, "b", list.clone());
+    assert_succeeds(&cluster, "b", list.clone());
     assert_ne!(cluster.call_as(LEAVER, "b", list).code, response::SUCCESS);
     cluster.wait_for_registration("b");
     assert!(!cluster.ok("cluster join broker-b").contains("secret-of-"));
@@ -611,7 +645,7 @@ fn the_name_servers_follow_the_password_of_a_super_user() {
     WAIT.until("the new password counts", || {
         change_as("the-new-secret") == 0
     });
-    assert_eq!(change_as(OPERATOR.secret), 3);
+    assert_eq!(change_as(OPERATOR.secret), REFUSED);
     let normal = Account {
         name: "normal",
         secret: "secret-of-normal",
@@ -620,6 +654,6 @@ fn the_name_servers_follow_the_password_of_a_super_user() {
         cluster
             .run_as(normal, "updateKvConfig -s a -k b -v c")
             .status,
-        3
+        REFUSED
     );
 }

@@ -223,6 +223,7 @@ async fn only_destructive_buttons_are_marked() {
         ("/send-message?topic=Orders&body=x", &[]),
     ] {
         let page = scene.console.page(target).await;
+        // The label is the text between the tag with the class `danger` and the next tag.
         let marked = page.split(" danger\"").skip(1);
         let mut labels: Vec<&str> = marked
             .filter_map(|rest| rest.split(['>', '<']).nth(1))

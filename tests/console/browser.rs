@@ -178,7 +178,7 @@ impl Browser {
 
     /// Checks that the Tab key reaches every link, button and field from top to bottom, and that each visibly has the
     /// focus.
-    async fn walk(&self, name: &str) {
+    async fn assert_tab_order(&self, name: &str) {
         let count = self.script(WATCH_FOCUS).await.as_u64().unwrap() as usize;
         self.keys(&TAB.repeat(count - 1)).await;
         let seen = self.script("return seen").await;
@@ -227,7 +227,7 @@ impl Browser {
 
     /// Checks the page: no foreign script has run, the browser has logged no error, nothing is wider than the window,
     /// and no list is too long.
-    async fn look(&self, name: &str) {
+    async fn assert_page_is_sound(&self, name: &str) {
         let title = self.script("return document.title").await;
         assert!(
             title.as_str().unwrap().ends_with("mini-MQ"),
@@ -260,7 +260,7 @@ impl Browser {
     /// Checks pages, given by name and address, in wide and narrow windows, light and dark colours, and with the Tab
     /// key.
     pub(super) async fn look_at(&self, pages: &[(&str, &str)]) {
-        for (kind, width, scheme, walks) in [
+        for (kind, width, scheme, checks_tab_order) in [
             ("wide", 1280, "light", true),
             ("wide-dark", 1280, "dark", false),
             ("narrow-light", 400, "light", false),
@@ -278,9 +278,9 @@ impl Browser {
                                 !document.querySelector('meta[http-equiv]')";
                 WAIT.until_async(&name, async || self.script(is_still).await == json!(true))
                     .await;
-                self.look(&name).await;
-                if walks {
-                    self.walk(&name).await;
+                self.assert_page_is_sound(&name).await;
+                if checks_tab_order {
+                    self.assert_tab_order(&name).await;
                 }
             }
         }
@@ -407,10 +407,10 @@ async fn every_action_is_done_with_the_keyboard_alone() {
     browser.fill(HOSTILE).await;
     browser.press("button.main").await;
     browser.sees("will be sent to topic Typed").await;
-    browser.look("send-message").await;
+    browser.assert_page_is_sound("send-message").await;
     browser.press("button.main").await;
     browser.sees("The message was sent to topic Typed.").await;
-    browser.look("sent").await;
+    browser.assert_page_is_sound("sent").await;
     browser.until("/messages?topic=Typed", HOSTILE).await;
 
     browser.go("/group?name=shipping").await;
@@ -444,7 +444,7 @@ async fn every_action_is_done_with_the_keyboard_alone() {
     browser.sees("once more").await;
     browser.press("button.main").await;
     browser.sees("Done.").await;
-    browser.look("sent-again").await;
+    browser.assert_page_is_sound("sent-again").await;
     browser.close().await;
 }
 
@@ -550,9 +550,9 @@ async fn the_pages_of_messages_and_settings_draw_markup_as_text() {
     browser.sees(HOSTILE).await;
     address(marked(format!("just now {HOSTILE}").into())).await;
     browser.sees("just now").await;
-    browser.look("tail-narrow").await;
+    browser.assert_page_is_sound("tail-narrow").await;
     browser.size(1280, 900).await;
-    browser.look("tail-wide").await;
+    browser.assert_page_is_sound("tail-wide").await;
     // The browser takes the steps of a search by itself.
     browser
         .go("/messages?topic=Orders&text=absent&limit=20")
@@ -605,6 +605,7 @@ async fn a_web_page_can_neither_send_nor_receive_over_http() {
             read(receive, {{ method: 'POST', mode }}),
         ])]);"
     );
+    // A foreign page can read no answer. A page of the same origin reads the refusals of its four `fetch` POSTs.
     for (host, refusals_read) in [
         (proxy.replace("127.0.0.1", "localhost"), 0),
         (proxy.to_owned(), 4),

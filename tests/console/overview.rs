@@ -124,6 +124,7 @@ async fn a_stopped_broker_is_missed_and_leaves_a_gap_in_the_plots() {
     let (_, line) = page.split_once(" d=\"").unwrap();
     let (line, _) = line.split_once('"').unwrap();
     assert!(line.matches('M').count() >= 2, "the line has a gap: {line}");
+    // In the plot's coordinates, y = 32 is a lag of 3 and y = 116 is zero.
     assert!(
         !line.split_once(" 32.0").unwrap().1.contains(" 116.0"),
         "it never falls to zero: {line}"

@@ -160,6 +160,7 @@ async fn an_id_with_a_foreign_address_makes_no_connection() {
     let scene = Scene::start().await;
     let elsewhere = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = elsewhere.local_addr().unwrap().port();
+    // The IP address 127.0.0.1, the port, and a log offset.
     let id = format!("7F000001{:08X}{:016X}", port, 0);
     for page in ["message", "messages"] {
         let target = format!("GET /{page}?topic=Orders&id={id}");
@@ -261,8 +262,8 @@ async fn a_filter_is_shown_with_what_it_keeps_and_drops() {
         }
         assert!(begun.elapsed() < PATIENCE, "{page}");
     };
-    let kept = ["Kept", "Dropped", "Failed"].map(|column| sum(&page, column));
-    assert_eq!(kept, [10, 31, 0], "{page}");
+    let counts = ["Kept", "Dropped", "Failed"].map(|column| sum(&page, column));
+    assert_eq!(counts, [10, 31, 0], "{page}");
     assert!(page.contains("/group?name=picky"), "{page}");
 }
 
@@ -352,7 +353,11 @@ async fn a_thousand_topics_and_groups_are_divided_into_pages() {
         ),
     ] {
         let first = console.page(path).await;
-        assert!(first.matches("<tr>").count() <= 102, "{path}: {first}");
+        let most_rows = 102; // Two tables with a heading and 50 rows each.
+        assert!(
+            first.matches("<tr>").count() <= most_rows,
+            "{path}: {first}"
+        );
         assert!(first.contains(&format!("{field}=2")), "{path}: {first}");
         let last_part = console.page(&format!("{path}&{field}=999999")).await;
         assert!(last_part.contains(last), "{path}: {last_part}");
@@ -374,7 +379,7 @@ async fn without_a_name_server_every_page_shows_the_error() {
     }
 }
 
-/// A cluster with one broker, a client and a console.
+/// A cluster without filter servers, a client and a console.
 pub(crate) async fn small(builder: minimq::ClusterBuilder) -> (Cluster, Client, Console) {
     let cluster = builder.filter_servers(0).start().await.unwrap();
     let client = Client::connect(cluster.name_server()).await.unwrap();

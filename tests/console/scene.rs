@@ -280,8 +280,10 @@ pub(crate) async fn crowd() -> Cluster {
     cluster
 }
 
-/// A cluster of two brokers. The group `billing` consumes Orders; `shipping` has no members and a lag; `audit` fails to
-/// consume Returns; `picky` has uploaded a filter that keeps every third order above ten.
+/// A cluster of two brokers. Orders has 41 messages: 40 numbered orders and a [`HOSTILE`] one. Returns has one.
+///
+/// The group `billing` consumes Orders; `shipping` has no members and a lag of 41; `audit` fails to consume Returns;
+/// `picky` has uploaded a filter that keeps every third order above ten.
 pub(crate) struct Scene {
     pub(crate) cluster: Cluster,
     pub(crate) client: Client,

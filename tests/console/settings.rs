@@ -52,6 +52,7 @@ async fn an_edit_of_a_topic_keeps_its_other_settings_and_its_brokers() {
     let expected = TopicConfig {
         read_queue_nums: 3,
         write_queue_nums: 5,
+        // From `-u true`.
         topic_sys_flag: 1,
         ..TopicConfig::new("Solo")
     };

@@ -8,6 +8,12 @@ use serde_json::json;
 
 use super::support::{Lab, WAIT, bare, finish, runtime, tool};
 
+// Exit statuses of `mqadmin`.
+const USAGE: i32 = 1;
+const REFUSED: i32 = 3;
+const INCOMPLETE: i32 = 4;
+const NOT_FOUND: i32 = 5;
+
 const RULES: &str = "globalWhiteRemoteAddresses: []\naccounts:\n- accessKey: adminkey\n  secretKey: admin-secret-1\n  \
     admin: true\n";
 
@@ -40,7 +46,7 @@ fn the_account_comes_from_options_the_environment_or_a_file() {
         )
     };
     let refused = run(&[], &[]);
-    assert_eq!(refused.status, 3, "{refused:?}");
+    assert_eq!(refused.status, REFUSED, "{refused:?}");
     assert!(refused.err.contains("try: give an account"), "{refused:?}");
     let account = ["--access-key", "adminkey", "--secret-key", "admin-secret-1"];
     assert_eq!(run(&account, &[]).status, 0);
@@ -54,10 +60,10 @@ fn the_account_comes_from_options_the_environment_or_a_file() {
         &["--access-key", "adminkey", "--secret-key", "wrong-secret"],
         &good,
     );
-    assert_eq!(wrong.status, 3, "{wrong:?}");
+    assert_eq!(wrong.status, REFUSED, "{wrong:?}");
     assert!(!wrong.err.contains("wrong-secret"), "{wrong:?}");
     let half = run(&["--access-key", "adminkey"], &[]);
-    assert_eq!(half.status, 1, "{half:?}");
+    assert_eq!(half.status, USAGE, "{half:?}");
     assert!(half.err.contains("MINIMQ_SECRET_KEY"), "{half:?}");
 
     std::fs::create_dir(folder.path().join("conf")).unwrap();
@@ -79,7 +85,7 @@ fn the_account_comes_from_options_the_environment_or_a_file() {
     .unwrap();
     assert_eq!(run(&["--credentials", &file], &[]).status, 0);
     let missing = run(&["--credentials", "/no/such/file"], &[]);
-    assert_eq!(missing.status, 5, "{missing:?}");
+    assert_eq!(missing.status, NOT_FOUND, "{missing:?}");
     assert!(missing.err.contains("/no/such/file"), "{missing:?}");
 }
 
@@ -114,7 +120,7 @@ fn accounts_are_made_listed_and_deleted() {
         )
     );
     let short = run("updateAclConfig -b broker-a -a x -s y");
-    assert_eq!(short.status, 3, "{short:?}");
+    assert_eq!(short.status, REFUSED, "{short:?}");
     assert!(short.err.contains("CODE: 209"), "{short:?}");
     let versions = ok("clusterAclConfigVersion -c DefaultCluster");
     assert!(
@@ -198,7 +204,7 @@ fn a_member_that_misses_a_change_of_accounts_is_named() {
     });
     for change in changes {
         let partly = run(change);
-        assert_eq!(partly.status, 4, "{partly:?}");
+        assert_eq!(partly.status, INCOMPLETE, "{partly:?}");
         assert!(partly.err.contains(&away), "{partly:?}");
     }
 

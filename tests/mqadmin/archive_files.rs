@@ -8,6 +8,9 @@ use super::support::bare;
 use super::terminal::on_terminal;
 use crate::released::{each_recording, has_archive_notes};
 
+/// An exit status of `mqadmin`.
+const INCOMPLETE: i32 = 4;
+
 fn field(lines: &str, name: &str) -> Vec<Value> {
     let of_line = |line| serde_json::from_str::<Value>(line).unwrap()[name].take();
     lines.lines().map(of_line).collect()
@@ -31,7 +34,11 @@ fn an_export_is_what_consume_writes_and_send_makes_the_same_messages_of_it() {
     assert_eq!(bare(&format!("{export} -f {}", path("out"))).status, 0);
     let exported = std::fs::read_to_string(path("out")).unwrap();
     assert_eq!(exported, lab.ok("consume T --each json"));
-    assert_eq!(field(&exported, "sysFlag")[2].as_i64().unwrap() & 1, 1);
+    let compressed: i64 = 1;
+    assert_eq!(
+        field(&exported, "sysFlag")[2].as_i64().unwrap() & compressed,
+        compressed
+    );
     lab.topic("Copy", 1);
     lab.ok(&format!("send Copy --each json -f {}", path("out")));
     lab.stored("Copy", 3);
@@ -62,6 +69,7 @@ fn an_export_is_what_consume_writes_and_send_makes_the_same_messages_of_it() {
         "{shown}"
     );
     assert!(!folder.path().join("none").exists());
+    // This makes `-t T` into `-t Typo`.
     is_refused(bare(&format!("{export}ypo")), "has no segments of Typo");
 
     std::fs::write(&segments(folder.path())[1], "damaged").unwrap();
@@ -70,7 +78,10 @@ fn an_export_is_what_consume_writes_and_send_makes_the_same_messages_of_it() {
         bare(&export),
         bare(&format!("archiveList {}", path("archive"))),
     ] {
-        assert!(run.status == 4 && run.err.contains("is damaged"), "{run:?}");
+        assert!(
+            run.status == INCOMPLETE && run.err.contains("is damaged"),
+            "{run:?}"
+        );
         is_refused(run, "T at broker-a: queue 0 lacks the offsets 1 to 1");
     }
     std::os::unix::fs::symlink("DefaultCluster", path("archive/Other")).unwrap();

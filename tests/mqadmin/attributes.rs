@@ -3,10 +3,16 @@
 use std::sync::Arc;
 
 use minimq_protocol::Command;
+use minimq_protocol::code::response;
 use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
 use serde_json::{Value, json};
 
 use super::support::{Lab, runtime};
+
+// Exit statuses of `mqadmin`.
+const USAGE: i32 = 1;
+const REFUSED: i32 = 3;
+const INCOMPLETE: i32 = 4;
 
 const POLICY: &str = r#"{"type":"CUSTOMIZED","customizedRetryPolicy":{"next":[1000,5000]}}"#;
 
@@ -32,11 +38,11 @@ fn attributes_of_a_topic_are_changed_only_when_they_are_named() {
     let removed = lab.ok(&format!("{update} -a -message.type,-reserve.time"));
     assert!(removed.contains("attributes={}"), "{removed}");
     assert!(
-        lab.fails(&format!("{update} -a +queue.type=RocksDBCQ"), 3)
+        lab.fails(&format!("{update} -a +queue.type=RocksDBCQ"), REFUSED)
             .contains("RocksDBCQ")
     );
     assert!(
-        lab.fails(&format!("{update} -a FIFO"), 1)
+        lab.fails(&format!("{update} -a FIFO"), USAGE)
             .contains("+key=value")
     );
 }
@@ -64,11 +70,19 @@ fn a_group_takes_order_and_a_retry_policy_and_a_patch_keeps_them() {
         serde_json::from_str::<Value>(POLICY).unwrap()
     );
     for (options, status, words) in [
-        ("-o maybe", 1, "\"maybe\""),
-        ("-p soon", 1, "--groupRetryPolicy"),
-        (r#"-p {"type":"CUSTOMIZED","next":[1]}"#, 1, "is understood"),
-        (r#"-p {"type":"RANDOM"}"#, 3, "RANDOM"),
-        ("--attributes +priority.factor=101", 3, "priority.factor"),
+        ("-o maybe", USAGE, "\"maybe\""),
+        ("-p soon", USAGE, "--groupRetryPolicy"),
+        (
+            r#"-p {"type":"CUSTOMIZED","next":[1]}"#,
+            USAGE,
+            "is understood",
+        ),
+        (r#"-p {"type":"RANDOM"}"#, REFUSED, "RANDOM"),
+        (
+            "--attributes +priority.factor=101",
+            REFUSED,
+            "priority.factor",
+        ),
     ] {
         let err = lab.fails(&format!("{update} {options}"), status);
         assert!(err.contains(words), "{options}: {err}");
@@ -92,7 +106,7 @@ impl Service for OldBroker {
         let tables = r#"{"topicConfigTable":{"T":{}},"subscriptionGroupTable":{"G":{}}}"#;
         answers.answer(
             request.id(),
-            Command::response_to(&request, 0).with_body(tables),
+            Command::response_to(&request, response::SUCCESS).with_body(tables),
         );
     }
 }
@@ -107,7 +121,7 @@ fn a_broker_that_drops_the_new_settings_is_no_success() {
         ("updateTopic -t T -a +message.type=FIFO", "message.type"),
         ("updateSubGroup -g G -o true", "consumeMessageOrderly"),
     ] {
-        let err = lab.fails(&format!("{line} -b {}", old.local_addr()), 3);
+        let err = lab.fails(&format!("{line} -b {}", old.local_addr()), REFUSED);
         assert!(err.contains(&format!("too old for {setting}")), "{err}");
     }
     lab.ok(&format!(
@@ -132,6 +146,7 @@ fn an_import_brings_back_what_an_export_wrote_in_whatever_encoding_it_was_saved(
     old.ok("updateTopic -c DefaultCluster -t Orders -r 3 -w 2 -a +message.type=FIFO");
     old.ok(r#"updateSubGroup -c DefaultCluster -g Billing -o true -r 5 -p {"type":"EXPONENTIAL"}"#);
     let exported = export(&old, "old");
+    // An export has the sum of both brokers.
     assert_eq!(exported["topicConfigTable"]["Orders"]["readQueueNums"], 6);
 
     let (new, file) = (Lab::start(&[], 2), folder.path().join("old/metadata.json"));
@@ -159,7 +174,9 @@ fn an_import_brings_back_what_an_export_wrote_in_whatever_encoding_it_was_saved(
     .unwrap();
     let run = new.line(&import);
     assert!(
-        run.status == 4 && run.err.contains("topic a b") && run.err.contains("only 1 of 3 queues"),
+        run.status == INCOMPLETE
+            && run.err.contains("topic a b")
+            && run.err.contains("only 1 of 3 queues"),
         "{run:?}"
     );
     assert!(export(&new, "new")["topicConfigTable"]["Kept"].is_object());

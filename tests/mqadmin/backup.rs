@@ -12,6 +12,10 @@ use super::deployed_filters::DIVISIBLE;
 use super::support::{Lab, Run, WAIT, bare, finish, runtime, tool};
 use crate::broker_process::{Wire, broker_command, produce, pull_all, start_broker};
 
+// Exit statuses of `mqadmin`.
+const REFUSED: i32 = 3;
+const INCOMPLETE: i32 = 4;
+
 pub(super) fn start(builder: ClusterBuilder, data: &Path) -> Lab {
     // `minimq` takes a folder that it has not made only with this file.
     std::fs::create_dir_all(data).unwrap();
@@ -92,7 +96,8 @@ pub(super) fn crc32(bytes: &[u8]) -> u32 {
     sum.sum()
 }
 
-/// Changes the lines of a manifest, and gives it the checksum that fits them.
+/// Changes the lines of a manifest, and gives it the checksum that fits them. Line 2 is `file-size BYTES`. The lines
+/// `part FROM TO CHECKSUM` begin at 3, and the lines `run START END TIME CHECKSUM` follow them.
 fn edit_manifest(backup: &Path, edit: impl FnOnce(&mut Vec<String>)) {
     let text = std::fs::read_to_string(backup.join("manifest")).unwrap();
     let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
@@ -109,7 +114,8 @@ fn numbered(all: &[(i64, &str)]) -> Vec<(i64, String)> {
         .collect()
 }
 
-/// Backs a broker up twice under load, deletes its store and restores it. `run` runs a line of `mqadmin`.
+/// Backs a broker up twice under load, deletes its store and restores it. `run` runs a line of `mqadmin`. Returns the
+/// end of the backup's log.
 fn survives_the_loss_of_its_store(place: &str, run: impl Fn(&str) -> Value) -> i64 {
     let folder = tempfile::tempdir().unwrap();
     let store = folder.path().join("store");
@@ -117,6 +123,7 @@ fn survives_the_loss_of_its_store(place: &str, run: impl Fn(&str) -> Value) -> i
     let (address, (told, answers)) = (broker.address.clone(), mpsc::channel());
     let producer = std::thread::spawn(move || produce(&address, "p", &[], &told));
     let backup = format!("backup {place} -b {}", broker.address);
+    // Counts the messages that are acknowledged before the second backup begins.
     let mut before = answers.iter().take(4000).count();
     let first = run(&backup);
     before += answers.iter().take(1000).count() + answers.try_iter().take(100_000).count();
@@ -326,6 +333,7 @@ fn a_restore_up_to_a_time_undoes_the_deletion_of_a_topic() {
         });
         time
     };
+    // The time after each send. T is created three times, and gets two messages each time.
     let mut times = Vec::new();
     for life in ["first", "second", "third"] {
         lab.topic("T", 1);
@@ -478,9 +486,9 @@ fn wrong_places_other_brokers_and_damaged_backups_are_refused_and_nothing_change
     }
     assert_eq!(files(&folder.path().join("backup")), sound);
     for (file, bytes) in &sound {
-        let mut turned = bytes.clone();
-        turned[bytes.len() / 2] ^= 1;
-        for damaged in [&turned[..], &bytes[..bytes.len() / 2]] {
+        let mut flipped = bytes.clone();
+        flipped[bytes.len() / 2] ^= 1;
+        for damaged in [&flipped[..], &bytes[..bytes.len() / 2]] {
             std::fs::write(file, damaged).unwrap();
             is_refused(
                 bare(&format!("restore {} {}", path("backup"), path("new"))),
@@ -504,7 +512,7 @@ fn wrong_places_other_brokers_and_damaged_backups_are_refused_and_nothing_change
         }
         std::fs::write(file, bytes).unwrap();
     }
-    // What a restore leaves that is killed.
+    // A killed restore leaves these behind.
     std::fs::create_dir_all(path("new/commitlog.unfinished")).unwrap();
     std::fs::write(path("new/checkpoint.tmp"), "").unwrap();
     is_refused(
@@ -523,7 +531,7 @@ fn a_run_copies_what_earlier_runs_have_left_out() {
     fill(&lab, "T", 6);
     let take = format!("backup {} -b broker-a", backup.display());
     lab.ok(&take);
-    // So it is after runs at a member that had deleted these files of the log.
+    // Runs at a member that had already deleted these two files of the log would leave such gaps.
     for from in [0, 3 * 65_536] {
         let name = format!("log/{from:020}-{:020}", from + 65_536);
         std::fs::remove_file(backup.join(name)).unwrap();
@@ -559,7 +567,7 @@ fn a_folder_takes_one_run_at_a_time_and_keeps_the_parts_of_one_that_broke_off() 
     fill(&lab, "T", 18);
     let take = format!("backup {} -b broker-a", backup.display());
     std::fs::create_dir(&backup).unwrap();
-    // The run ends when it has stored all parts.
+    // A file has the name of the folder `queues`, so the run fails after it has stored all parts.
     std::fs::write(backup.join("queues"), "").unwrap();
     is_refused(lab.line(&take), "cannot write");
     std::fs::remove_file(backup.join("queues")).unwrap();
@@ -570,7 +578,7 @@ fn a_folder_takes_one_run_at_a_time_and_keeps_the_parts_of_one_that_broke_off() 
     let before = files(&backup);
     is_refused(lab.line(&take), "another run is writing");
     assert_eq!(files(&backup), before);
-    // Its file stays, as when it is killed.
+    // A killed run leaves its lock file and temporary files behind.
     other_run.unlock().unwrap();
     for name in ["manifest.0f.tmp", "log/0-1.0f.tmp"] {
         std::fs::write(backup.join(name), "").unwrap();
@@ -598,10 +606,10 @@ fn restore_refuses_lengths_and_offsets_that_do_not_fit_though_their_checksums_do
     fill(&lab, "T", 2);
     lab.ok(&format!("backup {} -b broker-a", backup.display()));
     let sound = files(&backup);
-    let is_damaged = |words: &str| {
+    let assert_refused_and_undo_damage = |words: &str| {
         let run = bare(&format!("restore {} {}", backup.display(), new.display()));
         assert!(
-            run.status == 3 && run.err.contains(words),
+            run.status == REFUSED && run.err.contains(words),
             "{words}: {run:?}"
         );
         assert!(files(&new).is_empty());
@@ -616,24 +624,24 @@ fn restore_refuses_lengths_and_offsets_that_do_not_fit_though_their_checksums_do
         edit_manifest(&backup, |lines| {
             lines[3] = format!("part 0 65536 {}", crc32(&bytes))
         });
-        is_damaged(&format!("{} has {length} bytes", part.display()));
+        assert_refused_and_undo_damage(&format!("{} has {length} bytes", part.display()));
     }
     // No memory would hold such a file. It takes no space on the disk.
     for file in sound.keys() {
         let longer = std::fs::File::create(file).unwrap();
         longer.set_len(1 << 40).unwrap();
-        is_damaged(&format!("{} has {} bytes", file.display(), 1_i64 << 40));
+        assert_refused_and_undo_damage(&format!("{} has {} bytes", file.display(), 1_i64 << 40));
     }
     for size in [0, -1, 65_535, i64::MAX] {
         edit_manifest(&backup, |lines| lines[2] = format!("file-size {size}"));
-        is_damaged("that no log has");
+        assert_refused_and_undo_damage("that no log has");
     }
     for range in ["0 0", "65536 1", "1 999999", "0 9223372036854775807"] {
         edit_manifest(&backup, |lines| lines.push(format!("run {range} 1 1")));
-        is_damaged("that no log has");
+        assert_refused_and_undo_damage("that no log has");
     }
     edit_manifest(&backup, |lines| lines.swap(3, 4));
-    is_damaged("that no log has");
+    assert_refused_and_undo_damage("that no log has");
 }
 
 #[test]
@@ -707,7 +715,7 @@ fn a_copy_of_a_running_store_needs_only_its_recovery_and_damage_in_it_stands_out
     super::offline_stores::turn_byte(&copy, b"body-10");
     let run = verify();
     assert!(
-        run.status == 4 && run.out.lines().count() == 5 && run.out.contains("damaged: "),
+        run.status == INCOMPLETE && run.out.lines().count() == 5 && run.out.contains("damaged: "),
         "{run:?}"
     );
     sound

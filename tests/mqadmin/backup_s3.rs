@@ -13,7 +13,10 @@ use parking_lot::Mutex;
 use super::backup::{bodies, crc32, fill, is_refused, plain, start};
 use super::support::{Lab, Run, WAIT, finish, tool};
 
-/// Every refusal of the server repeats it.
+/// An exit status of `mqadmin`.
+const USAGE: i32 = 1;
+
+/// A secret that the server repeats in every refusal, and that the tool must not show.
 const TOKEN: &str = "session-token";
 const DENIED: Fault = Fault::Refuses(403, "AccessDenied");
 const SLOW_DOWN: Fault = Fault::Refuses(503, "SlowDown");
@@ -330,20 +333,20 @@ fn a_path_names_its_keys_as_it_is_written_and_an_encoded_one_of_an_earlier_relea
     let (s3, (lab, _folder)) = (S3::start(), lab_with("first"));
     let (path, encoded) = ("München~2/50%#?", "M%C3%BCnchen%7E2/50%25%23%3F");
     let place = format!("s3://bucket/{path}");
-    let has_only = |path: &str| {
+    let assert_all_keys_below = |path: &str| {
         let objects = &s3.bucket.lock().objects;
         let is_below = |key: &String| key.starts_with(&format!("{path}/"));
         assert!(objects.keys().all(is_below), "{:?}", objects.keys());
     };
     s3.ok(&backup_of(&lab, &place));
-    has_only(path);
+    assert_all_keys_below(path);
 
     let objects = std::mem::take(&mut s3.bucket.lock().objects).into_iter();
     let moved = objects.map(|(key, bytes)| (key.replace(path, encoded), bytes));
     s3.bucket.lock().objects = moved.collect();
     lab.send("T", "second", "");
     s3.ok(&backup_of(&lab, &place));
-    has_only(encoded);
+    assert_all_keys_below(encoded);
     assert_eq!(s3.restored(&place), bodies(&lab, "T"));
     is_refused(
         s3.run(&backup_of(&lab, "s3://bucket/a/../b")),
@@ -373,7 +376,7 @@ fn a_missing_bucket_and_unfit_settings_are_named() {
         ("AWS_REGION", "us-east-1\n"),
     ] {
         let run = finish(s3.command(&backup).env(variable, value));
-        assert!(run.status == 1 && run.err.contains(variable), "{run:?}");
+        assert!(run.status == USAGE && run.err.contains(variable), "{run:?}");
     }
 
     s3.fails(|method, _| (method == "PUT").then_some(Fault::Refuses(501, "NotImplemented")));
@@ -458,5 +461,6 @@ async fn an_archive_deletes_single_objects_and_waits_for_aws_timeout() {
         segments,
     };
     let read = Reader::new(place, 1 << 20).block_from(topic, 0, 0).await;
+    // The 10 minutes of `AWS_TIMEOUT`, and the reader's own 20 s.
     assert!(read.unwrap_err().to_string().contains("in 620s"));
 }

@@ -18,7 +18,7 @@ fn with_passphrase(line: &str, passphrase: &str) -> Run {
 }
 
 #[track_caller]
-fn says(run: Run, words: &str) {
+fn assert_says(run: Run, words: &str) {
     assert!(run.status == 0 && run.out.contains(words), "{run:?}");
 }
 
@@ -40,7 +40,7 @@ fn users_come_back_with_the_passphrase_and_are_never_left_out_in_silence() {
         "createAcl -s User:app -r Topic:Orders -a Pub -d Allow",
         "updateUser -u root -p new-hidden",
     ] {
-        says(
+        assert_says(
             bare(&format!(
                 "{change} {}",
                 root(&broker.address, "first-hidden")
@@ -53,8 +53,8 @@ fn users_come_back_with_the_passphrase_and_are_never_left_out_in_silence() {
     let restore = format!("restore {saved} {}", path("new").display());
     let backup_users = format!("{backup} --users");
     let restore_users = format!("{restore} --users");
-    says(bare(&backup), "leaves out users");
-    says(bare(&format!("{restore} --dry-run")), "The backup has none");
+    assert_says(bare(&backup), "leaves out users");
+    assert_says(bare(&format!("{restore} --dry-run")), "The backup has none");
     is_refused(with_passphrase(&restore_users, PASSPHRASE), "has no users");
     is_refused(bare(&backup_users), "MINIMQ_BACKUP_PASSPHRASE");
     is_refused(with_passphrase(&backup_users, ""), "at least 12");
@@ -63,8 +63,8 @@ fn users_come_back_with_the_passphrase_and_are_never_left_out_in_silence() {
         "without --users",
     );
 
-    says(with_passphrase(&backup_users, PASSPHRASE), "are included");
-    says(bare(&backup), "leaves out users");
+    assert_says(with_passphrase(&backup_users, PASSPHRASE), "are included");
+    assert_says(bare(&backup), "leaves out users");
     broker.kill();
     for (file, bytes) in files(&path("saved")) {
         assert!(
@@ -72,7 +72,7 @@ fn users_come_back_with_the_passphrase_and_are_never_left_out_in_silence() {
             "{file:?}"
         );
     }
-    says(bare(&format!("{restore} --dry-run")), "The backup has them");
+    assert_says(bare(&format!("{restore} --dry-run")), "The backup has them");
     is_refused(
         with_passphrase(&restore_users, "seven green kettles"),
         "passphrase is wrong",
@@ -89,7 +89,7 @@ fn users_come_back_with_the_passphrase_and_are_never_left_out_in_silence() {
 
     let broker = start_broker(&path("new"), &keys);
     let policies = |password| bare(&format!("listAcl {}", root(&broker.address, password)));
-    says(policies("new-hidden"), "Topic:Orders");
+    assert_says(policies("new-hidden"), "Topic:Orders");
     assert_ne!(policies("first-hidden").status, 0);
 }
 
@@ -101,7 +101,7 @@ fn only_a_super_user_gets_the_users_even_if_no_rights_are_checked() {
         &["authenticationEnabled=true", FIRST_USER],
     );
     let address = &broker.address;
-    says(
+    assert_says(
         bare(&format!(
             "createUser -b {address} -u app -p app-hidden --access-key root --secret-key first-hidden"
         )),

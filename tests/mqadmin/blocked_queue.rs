@@ -6,6 +6,11 @@ use serde_json::{Value, json};
 use super::failing_consumer::{Fault, Service, dead_letters, fill};
 use super::support::{Lab, WAIT, commit, runtime};
 
+// Exit statuses of `mqadmin`.
+const USAGE: i32 = 1;
+const REFUSED: i32 = 3;
+const NOT_FOUND: i32 = 5;
+
 /// Queue 0 of both brokers and queue 1 of `broker-a` have a bad message.
 fn blocked() -> Lab {
     let lab = Lab::start(&[], 2);
@@ -18,7 +23,7 @@ fn blocked() -> Lab {
 }
 
 /// Waits until the diagnosis names these keys, and returns its findings.
-fn blockers(lab: &Lab, keys: &[&str]) -> Vec<Value> {
+fn until_blockers(lab: &Lab, keys: &[&str]) -> Vec<Value> {
     WAIT.until(&format!("the blockers {keys:?}"), || {
         let run = lab.line("clusterDiagnose --stuck 1 -o json");
         let told: Value = serde_json::from_str(&run.out).ok()?;
@@ -33,7 +38,7 @@ fn blockers(lab: &Lab, keys: &[&str]) -> Vec<Value> {
 fn a_running_group_gets_past(fault: Fault) {
     let lab = blocked();
     let service = Service::start(&lab, "G", "T", fault);
-    let found = blockers(&lab, &["bad-a1", "bad-b0", "bad-c1"]);
+    let found = until_blockers(&lab, &["bad-a1", "bad-b0", "bad-c1"]);
     let id = found[0]["message"]["id"].as_str().unwrap();
     let what = format!("group G: message {id} (key bad-a1) at offset 1 blocks T-broker-a-0");
     assert_eq!(found[0]["what"], what);
@@ -41,7 +46,7 @@ fn a_running_group_gets_past(fault: Fault) {
     let command = remedy.split('`').nth(1).unwrap();
     let command = command.strip_prefix("mqadmin ").unwrap();
 
-    let error = lab.fails("skipMessage -g G -t T -b broker-a -i 0 --offset 0", 3);
+    let error = lab.fails("skipMessage -g G -t T -b broker-a -i 0 --offset 0", REFUSED);
     assert!(error.contains("is at offset 1 of that queue"), "{error}");
     let json_of =
         |line: &str| -> Value { serde_json::from_str(&lab.ok(&format!("{line} --json"))).unwrap() };
@@ -54,12 +59,12 @@ fn a_running_group_gets_past(fault: Fault) {
         (&letters[0]["id"], &letters[0]["topic"]),
         (&json!(id), &json!("T"))
     );
-    blockers(&lab, &["bad-b0", "bad-c1"]);
-    lab.fails(command, 3);
+    until_blockers(&lab, &["bad-b0", "bad-c1"]);
+    lab.fails(command, REFUSED);
 
     lab.ok("skipMessage -g G -t T -b broker-a -i 1 --offset 0");
     service.gets("b1", 1);
-    blockers(&lab, &["bad-c1"]);
+    until_blockers(&lab, &["bad-c1"]);
     dead_letters(&lab, "G", 1);
     let count = |body| service.consumed().iter().filter(|one| *one == body).count();
     assert_eq!((count("a0"), count("c0")), (1, 1));
@@ -86,8 +91,9 @@ fn a_concurrent_group_gets_past_the_message_that_the_diagnosis_names() {
 fn a_stopped_group_moves_in_one_queue_only() {
     let lab = blocked();
     let service = Service::start(&lab, "G", "T", Fault::FailsInOrder);
-    blockers(&lab, &["bad-a1", "bad-b0", "bad-c1"]);
+    until_blockers(&lab, &["bad-a1", "bad-b0", "bad-c1"]);
     service.stop();
+    // Queues 0 and 1 of `broker-a`, then those of `broker-b`.
     let offsets = || {
         let progress = lab.json("consumerProgress -g G");
         let queues = progress["queues"].as_array().unwrap().iter();
@@ -111,38 +117,42 @@ fn a_stopped_group_moves_in_one_queue_only() {
     for (line, status, named) in [
         (
             &*format!("skipMessage {queue} --offset 1"),
-            3,
+            REFUSED,
             "at offset 3",
         ),
-        (&format!("skipMessage {queue} --offset 3"), 5, "at the end"),
+        (
+            &format!("skipMessage {queue} --offset 3"),
+            NOT_FOUND,
+            "at the end",
+        ),
         (
             &format!("skipMessage {queue} --offset x"),
-            1,
+            USAGE,
             "whole number",
         ),
         (
             &format!("setQueueOffset {queue} --from 2 --to 0"),
-            3,
+            REFUSED,
             "not at 2",
         ),
         (
             &format!("setQueueOffset {queue} --from 3 --to 4"),
-            1,
+            USAGE,
             "from 0 to 3",
         ),
         (
             "skipMessage -g G -t T -b broker-a -i 9 --offset 0",
-            5,
+            NOT_FOUND,
             "no queue 9",
         ),
         (
             "skipMessage -g G -t T -b broker-x -i 0 --offset 0",
-            5,
+            NOT_FOUND,
             "broker-x",
         ),
         (
             "skipMessage -g Nobody -t T -b broker-a -i 0 --offset 0",
-            5,
+            NOT_FOUND,
             "Nobody",
         ),
     ] {

@@ -9,6 +9,10 @@ use super::deployed_filters::DIVISIBLE;
 use super::support::{Lab, Run, WAIT, bare, finish, runtime, tool};
 use super::users::{KEYS, ROOT};
 
+// Exit statuses of `mqadmin`.
+const REFUSED: i32 = 3;
+const INCOMPLETE: i32 = 4;
+
 const NO_CHANGE: &str = "0 changes made\n";
 
 /// A folder with a cluster file and a module.
@@ -73,7 +77,7 @@ fn the_file_of_the_manual_is_applied_once_and_its_export_makes_an_equal_cluster(
     let planned = file.ok(&lab, &diff);
     assert!(planned.ends_with("7 changes to make\n"), "{planned}");
     assert_eq!(file.ok(&lab, &format!("{apply} --dry-run")), planned);
-    let unset = lab.fails(&format!("{apply} -f {}", file.path()), 3);
+    let unset = lab.fails(&format!("{apply} -f {}", file.path()), REFUSED);
     assert!(
         unset.contains("c.yaml:16: ") && unset.contains("SHOP_PASSWORD"),
         "{unset}"
@@ -86,6 +90,7 @@ fn the_file_of_the_manual_is_applied_once_and_its_export_makes_an_equal_cluster(
             == 0
     });
 
+    // The added blank makes it another module, and so a second version of the filter.
     let newer = File::new(format!("{DIVISIBLE} "));
     lab.ok(&format!("filterDeploy sample {} {ROOT}", newer.path()));
     let exported = lab.ok(&export);
@@ -178,7 +183,7 @@ fn a_mistake_is_named_with_its_line_and_nothing_is_changed() {
         let run = File::new(&text).run(&lab, "apply");
         let line = format!("c.yaml:{}: ", text.lines().count());
         assert!(
-            run.status == 3 && run.err.contains(&line) && run.err.contains(cause),
+            run.status == REFUSED && run.err.contains(&line) && run.err.contains(cause),
             "{text}{run:?}"
         );
     }
@@ -205,11 +210,15 @@ fn a_file_takes_the_attributes_that_brokers_take() {
             "updateSubGroup -g G --attributes +x=1",
         ),
     ] {
-        let ours = File::new(text).run(&lab, "diff").err;
-        let list = ours.rsplit_once(before_list).unwrap().1.trim();
-        let theirs = lab.fails(&format!("{command} -b broker-a"), 3);
-        let (head, tail) = theirs.split_once(list).expect(&theirs);
-        assert!(!head.ends_with(", ") && !tail.starts_with(','), "{theirs}");
+        let file_error = File::new(text).run(&lab, "diff").err;
+        let list = file_error.rsplit_once(before_list).unwrap().1.trim();
+        let broker_error = lab.fails(&format!("{command} -b broker-a"), REFUSED);
+        let (head, tail) = broker_error.split_once(list).expect(&broker_error);
+        // The broker's list has no further items before or after those of the tool.
+        assert!(
+            !head.ends_with(", ") && !tail.starts_with(','),
+            "{broker_error}"
+        );
     }
 }
 
@@ -242,7 +251,7 @@ fn what_can_lose_messages_needs_a_flag() {
         "groups: {G: {filters: {T: {filter: f, onError: drop}}}}",
     ] {
         let file = File::new(text);
-        assert_eq!(file.run(&lab, "apply --yes").status, 3, "{text}");
+        assert_eq!(file.run(&lab, "apply --yes").status, REFUSED, "{text}");
         assert!(
             file.ok(&lab, "diff").contains("Needs --allow-loss"),
             "{text}"
@@ -268,7 +277,9 @@ fn a_thousand_topics_are_created_and_a_refused_one_is_named() {
     );
     let run = file(1100).run(&lab, "apply");
     assert!(
-        run.status == 4 && run.err.contains("with topic T10") && run.err.contains("maxTopics"),
+        run.status == INCOMPLETE
+            && run.err.contains("with topic T10")
+            && run.err.contains("maxTopics"),
         "{run:?}"
     );
 }
@@ -308,6 +319,7 @@ fn export_with_a_second_word_is_still_the_released_command() {
 #[ignore = "takes long without optimisation; .ci/run runs it"]
 fn a_file_beyond_a_limit_is_refused_by_that_limit() {
     let lab = Lab::shared();
+    // A short YAML text that refers to one value 6000 times.
     let repeating = |value: String| format!("a: &a {value}\nb: [{}]", "*a,".repeat(6000));
     for (text, limit) in [
         ("#".repeat((16 << 20) + 1), "16 MiB"),
@@ -320,6 +332,6 @@ fn a_file_beyond_a_limit_is_refused_by_that_limit() {
         ("[".repeat(1 << 20), "32 levels"),
     ] {
         let run = File::new(text).run(&lab, "diff");
-        assert!(run.status == 3 && run.err.contains(limit), "{run:?}");
+        assert!(run.status == REFUSED && run.err.contains(limit), "{run:?}");
     }
 }

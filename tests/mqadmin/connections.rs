@@ -13,6 +13,10 @@ use minimq_protocol::code::{request, response};
 
 use super::support::{Lab, WAIT, commit, finish, register_ghost, runtime, tool};
 
+// Exit statuses of `mqadmin`.
+const UNREACHED: i32 = 2;
+const INCOMPLETE: i32 = 4;
+
 #[derive(Debug, Default, Clone, Copy)]
 struct Counts {
     connections: usize,
@@ -87,7 +91,7 @@ fn a_command_has_one_connection_to_each_server_and_fewer_requests_than_groups() 
         *name_counts.lock().unwrap() = Counts::default();
         *broker_counts.lock().unwrap() = Counts::default();
         let run = finish(tool().args([line, "-n", &name_server]));
-        assert!([0, 4].contains(&run.status), "{line}: {run:?}");
+        assert!([0, INCOMPLETE].contains(&run.status), "{line}: {run:?}");
         let (names, broker) = (*name_counts.lock().unwrap(), *broker_counts.lock().unwrap());
         assert_eq!((names.connections, broker.connections), (1, 1), "{line}");
         assert!(requests.contains(&broker.requests), "{line}: {broker:?}");
@@ -97,13 +101,14 @@ fn a_command_has_one_connection_to_each_server_and_fewer_requests_than_groups() 
 /// Counts the requests that wait for an answer at all test servers.
 #[derive(Default)]
 struct Waiting {
+    /// How many wait now, and the most that have waited at once.
     now: Mutex<(usize, usize)>,
     changed: Condvar,
 }
 
-/// Starts a broker that refuses requests, but only after this many requests are waiting at all such brokers together,
-/// or after it was released.
-fn together(waiting: &Arc<Waiting>, wanted: usize) -> String {
+/// Starts a broker that refuses requests, but only once `wanted` requests have waited at the same time at all such
+/// brokers together. Returns its address.
+fn start_holding_broker(waiting: &Arc<Waiting>, wanted: usize) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     let waiting = waiting.clone();
@@ -149,12 +154,12 @@ fn brokers_are_asked_in_parallel_up_to_the_limit() {
         let lab = lab_without_proxy();
         let waiting: Arc<Waiting> = Arc::default();
         for index in 0..6 {
-            let addr = together(&waiting, allowed);
+            let addr = start_holding_broker(&waiting, allowed);
             register_ghost(&lab, &format!("ghost-{index}"), &addr);
         }
         // With fewer requests at a time no broker would answer, and the command would report a timeout.
         let run = lab.line(&format!("clusterList --parallel {allowed} --timeout 60"));
-        assert_eq!(run.status, 4, "{run:?}");
+        assert_eq!(run.status, INCOMPLETE, "{run:?}");
         assert_eq!(run.err.matches("not here").count(), 6, "{run:?}");
         assert_eq!(waiting.now.lock().unwrap().1, allowed);
     }
@@ -169,14 +174,14 @@ fn a_request_to_a_silent_server_ends_at_the_configured_timeout() {
         time.split_once(" ms").expect(error).0.parse().unwrap()
     };
     let run = finish(tool().args(["brokerStatus", "-b", &addr, "--timeout", "0.2"]));
-    assert_eq!((run.status, run.out.as_str()), (2, ""), "{run:?}");
+    assert_eq!((run.status, run.out.as_str()), (UNREACHED, ""), "{run:?}");
     assert!(
         run.err.contains(&addr) && waited_ms(&run.err) <= 200,
         "{run:?}"
     );
     // The limit also applies to name servers.
     let run = finish(tool().args(["topicList", "-n", &addr, "--timeout", "0.2"]));
-    assert_eq!((run.status, run.out.as_str()), (2, ""), "{run:?}");
+    assert_eq!((run.status, run.out.as_str()), (UNREACHED, ""), "{run:?}");
     assert!(run.err.contains(&addr), "{run:?}");
     assert!(waited_ms(&run.err) <= 200, "{run:?}");
 }
@@ -213,6 +218,7 @@ fn times_are_shown_in_the_requested_zone() {
         (time[..2].parse::<i32>().unwrap(), run.err)
     };
     let (utc, _) = shown("UTC", "");
+    // Each names UTC+8. In the POSIX notation of the last two, the sign is reversed.
     for zone in [
         "Asia/Shanghai",
         ":Asia/Shanghai",

@@ -8,6 +8,11 @@ use tempfile::TempDir;
 use super::support::{Run, finish, tool};
 use super::users::with_users;
 
+// Exit statuses of `mqadmin`.
+const USAGE: i32 = 1;
+const REFUSED: i32 = 3;
+const NOT_FOUND: i32 = 5;
+
 fn at(home: &TempDir, line: &str) -> Command {
     let mut command = tool();
     command
@@ -17,6 +22,7 @@ fn at(home: &TempDir, line: &str) -> Command {
     command
 }
 
+/// Runs a line that must end with this status, and must show no secret.
 fn expect(home: &TempDir, line: &str, status: i32) -> Run {
     let run = finish(&mut at(home, line));
     assert_eq!(run.status, status, "{line}: {run:?}");
@@ -34,15 +40,15 @@ fn a_context_is_private_and_signs_only_for_its_own_name_servers() {
     expect(home, &format!("{add} --dry-run"), 0);
     assert!(!folder.exists());
     expect(home, &add, 0);
-    expect(home, &add, 3);
+    expect(home, &add, REFUSED);
     expect(home, &format!("{add} --replace"), 0);
-    expect(home, &format!("context add a/b -n {own}"), 1);
+    expect(home, &format!("context add a/b -n {own}"), USAGE);
     for path in [&folder, &folder.join("staging.json")] {
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0);
     }
     expect(home, "--context staging user ls", 0);
     expect(home, "--json --context=staging user ls", 0);
-    expect(home, "context use stage", 5);
+    expect(home, "context use stage", NOT_FOUND);
     expect(home, "context use staging", 0);
     expect(home, "context current", 0);
     expect(home, "listUser", 0);
@@ -53,30 +59,34 @@ fn a_context_is_private_and_signs_only_for_its_own_name_servers() {
     );
 
     // The other cluster would accept the account.
-    expect(home, &format!("user ls -n {other}"), 3);
+    expect(home, &format!("user ls -n {other}"), REFUSED);
     assert_eq!(
         finish(at(home, "user ls").env("NAMESRV_ADDR", other)).status,
-        3
+        REFUSED
     );
-    expect(home, &format!("user ls -n {other} --context staging"), 1);
+    expect(
+        home,
+        &format!("user ls -n {other} --context staging"),
+        USAGE,
+    );
     expect(
         home,
         "user ls --access-key nobody --secret-key something",
-        3,
+        REFUSED,
     );
 
     expect(home, "context unset", 0);
-    expect(home, "context describe", 5);
+    expect(home, "context describe", NOT_FOUND);
     expect(home, "context use staging", 0);
     std::fs::write(folder.join("staging.json"), r#"{"account": "root-hidden"}"#).unwrap();
     assert!(
-        expect(home, "user ls", 3)
+        expect(home, "user ls", REFUSED)
             .err
             .contains("context delete staging")
     );
     expect(home, "context delete staging", 0);
     assert!(
-        expect(home, "context describe", 5)
+        expect(home, "context describe", NOT_FOUND)
             .err
             .contains("no context is in use")
     );

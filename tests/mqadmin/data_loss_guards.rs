@@ -10,6 +10,10 @@ use super::support::{Lab, WAIT, bare};
 use super::terminal::on_terminal;
 use crate::broker_process::broker_command;
 
+// Exit statuses of `mqadmin`.
+const USAGE: i32 = 1;
+const INCOMPLETE: i32 = 4;
+
 #[test]
 fn every_way_to_a_shorter_time_counts_the_messages_and_asks() {
     let data = tempfile::tempdir().unwrap();
@@ -27,6 +31,7 @@ fn every_way_to_a_shorter_time_counts_the_messages_and_asks() {
     ] {
         assert_eq!(typed(&longer, "n\n").0, 0, "{longer}");
     }
+    // Each change is declined and then confirmed, so the rows are cumulative.
     for (line, words) in [
         (
             format!("{topic} +reserve.time=400"),
@@ -45,7 +50,7 @@ fn every_way_to_a_shorter_time_counts_the_messages_and_asks() {
             "This removes 1 message. Go on?",
         ),
     ] {
-        for (answer, expected) in [("n\n", 1), ("y\n", 0)] {
+        for (answer, expected) in [("n\n", USAGE), ("y\n", 0)] {
             let (status, shown) = typed(&line, answer);
             assert!(
                 status == expected && shown.contains(words),
@@ -70,7 +75,7 @@ fn an_import_does_not_shorten_the_time_that_a_topic_has_from_its_broker() {
         file.path().display()
     ));
     assert!(
-        run.status == 4 && run.err.contains("kept for 3 days"),
+        run.status == INCOMPLETE && run.err.contains("kept for 3 days"),
         "{run:?}"
     );
 }

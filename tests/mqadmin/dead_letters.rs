@@ -8,6 +8,11 @@ use super::failing_consumer::{Fault, Service, bury, dead_letters, fill};
 use super::support::{Lab, WAIT, runtime};
 use super::terminal::on_terminal;
 
+// Exit statuses of `mqadmin`.
+const USAGE: i32 = 1;
+const REFUSED: i32 = 3;
+const NOT_FOUND: i32 = 5;
+
 fn keys(letters: &[Value]) -> Vec<&str> {
     let keys = letters.iter().map(|one| one["keys"][0].as_str().unwrap());
     let mut keys: Vec<&str> = keys.collect();
@@ -105,17 +110,17 @@ fn selections_at_two_brokers_are_handled_and_no_longer_count() {
     assert_eq!(consumed, ["bad2", "bad4", "bad5", "bad6", "bad7"]);
 
     for (line, status, named) in [
-        ("deadLetterReplay -g G", 1, "--all"),
-        ("deadLetterDiscard -g G --all -k bad1", 1, "either"),
+        ("deadLetterReplay -g G", USAGE, "--all"),
+        ("deadLetterDiscard -g G --all -k bad1", USAGE, "either"),
         (
             "deadLetterDiscard -g G --tag A --key=",
-            1,
+            USAGE,
             "--key must not be empty",
         ),
-        ("deadLetterDiscard -g G --end someday", 1, "not a time"),
-        ("deadLetterReplay -g G -k bad2", 5, "matches"),
-        ("deadLetterList -g Nobody", 5, "Nobody"),
-        ("deadLetterList -k bad1", 1, "need a group"),
+        ("deadLetterDiscard -g G --end someday", USAGE, "not a time"),
+        ("deadLetterReplay -g G -k bad2", NOT_FOUND, "matches"),
+        ("deadLetterList -g Nobody", NOT_FOUND, "Nobody"),
+        ("deadLetterList -k bad1", USAGE, "need a group"),
     ] {
         let error = lab.fails(line, status);
         assert!(error.contains(named), "{line}: {error}");
@@ -166,7 +171,10 @@ fn a_replay_to_a_group_that_does_not_read_retries_is_refused() {
         lab.line("consumerConnection -g PulledCG").status == 0
     });
     let line = "deadLetterReplay -g PulledCG --tag A||B";
-    assert!(lab.fails(line, 3).contains("do not read its retry topic"));
+    assert!(
+        lab.fails(line, REFUSED)
+            .contains("do not read its retry topic")
+    );
     runtime.block_on(consumer.shutdown());
     let done = WAIT.until("the replay", || {
         Some(lab.line(line)).filter(|run| run.status == 0)
@@ -223,7 +231,7 @@ fn a_consumer_s_account_handles_its_dead_letters_and_only_an_admin_moves_a_queue
         let list = lab.line(&format!("deadLetterList -g G {consumer}"));
         list.out.ends_with("1 of 1 dead letter.\n")
     });
-    lab.fails(&format!("deadLetterDiscard -g G --all {stranger}"), 3);
+    lab.fails(&format!("deadLetterDiscard -g G --all {stranger}"), REFUSED);
     let done = lab.json(&format!("deadLetterReplay -g G --all {consumer}"));
     assert_eq!(done["count"], 1);
 }

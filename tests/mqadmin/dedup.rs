@@ -5,6 +5,9 @@ use serde_json::Value;
 use super::support::{Lab, runtime};
 use crate::metrics::{metrics, values};
 
+/// An exit status of `mqadmin`.
+const USAGE: i32 = 1;
+
 fn findings(lab: &Lab) -> Vec<String> {
     let told: Value = serde_json::from_str(&lab.line("clusterDiagnose -o json").out).unwrap();
     let kinds = told["findings"]
@@ -24,20 +27,20 @@ fn send_with_a_dedup_id_stores_once_and_a_deliberate_resend_is_stored_again() {
     lab.topic("T", 2);
     for topic in ["T", "Missing"] {
         assert!(
-            lab.fails(&format!("send {topic} a --dedup-id 17"), 1)
+            lab.fails(&format!("send {topic} a --dedup-id 17"), USAGE)
                 .contains("--set dedup.window=")
         );
     }
     lab.ok("updateTopic --patch -c DefaultCluster -t T -a +dedup.window=600");
     assert!(
-        lab.fails("send T a b --dedup-id 17", 1)
+        lab.fails("send T a b --dedup-id 17", USAGE)
             .contains("one message")
     );
     assert!(
-        lab.fails("send T a --dedup-id 17 --property DEDUP_ID=18", 1)
+        lab.fails("send T a --dedup-id 17 --property DEDUP_ID=18", USAGE)
             .contains("only one")
     );
-    assert_eq!(lab.run(&["send", "T", "a", "--dedup-id", ""]).status, 1);
+    assert_eq!(lab.run(&["send", "T", "a", "--dedup-id", ""]).status, USAGE);
     let first = lab.json("send T a --dedup-id 17");
     assert!(first["duplicates"].is_null());
     let again = lab.json("send T b --dedup-id 17");
@@ -100,6 +103,8 @@ fn metrics_and_the_diagnosis_show_the_window_that_is_really_held() {
     assert!(findings(&lab).is_empty());
     lab.ok(&format!("send T {}", "x ".repeat(200)));
     assert!(of_topic("minimq_dedup_window_seconds") < of_topic("minimq_dedup_configured_seconds"));
-    assert_eq!(figure("minimq_dedup_memory_bytes", &[]), 128.0 * 28.0);
+    // The table grows by doubling, and twice as many slots would exceed `maxDedupBytes`.
+    let (slots, slot_bytes) = (128.0, 28.0);
+    assert_eq!(figure("minimq_dedup_memory_bytes", &[]), slots * slot_bytes);
     assert_eq!(findings(&lab), ["dedup window not held"]);
 }

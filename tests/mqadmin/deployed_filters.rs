@@ -6,7 +6,7 @@ use minimq::Role;
 use minimq_client::MessageQueue;
 use minimq_protocol::Command;
 use minimq_protocol::body::FilterAttachment;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::PullMessageRequest;
 use minimq_protocol::internal::verdicts::{DRY_RUN, KEPT};
 use minimq_protocol::sys_flag::pull::SUBSCRIPTION;
@@ -18,6 +18,12 @@ use super::filter_scene::{A, Scene};
 use super::filters::{TALKATIVE, modulo};
 use super::support::{Lab, WAIT, runtime};
 use crate::broker_process::Wire;
+
+// Exit statuses of `mqadmin`.
+const USAGE: i32 = 1;
+const REFUSED: i32 = 3;
+const INCOMPLETE: i32 = 4;
+const NOT_FOUND: i32 = 5;
 
 /// Keeps a message if its `SequenceId` can be divided by the parameter `by`, without which it does not start. For a
 /// negative one it logs the parameter `say` and traps.
@@ -91,7 +97,7 @@ fn versions_are_attached_switched_rolled_back_and_deleted_at_two_brokers() {
     assert_eq!(scene.gets(0, "G", 40), [0, 20], "after a restart");
 
     for line in ["filterDelete f@1", "filterDelete f"] {
-        assert!(lab.fails(line, 3).contains("in use by group G"));
+        assert!(lab.fails(line, REFUSED).contains("in use by group G"));
     }
     let versions = lab.json("filterVersions");
     assert_eq!(
@@ -138,7 +144,7 @@ fn each_policy_decides_about_a_message_on_which_the_filter_fails() {
     }
     assert!(shown.contains("broker-a: WARN \"oh\""), "{shown}");
     WAIT.until("the diagnosis", || {
-        // A pull that begins with the message is one of a blocked queue.
+        // A consumer whose queue is blocked pulls from the failing message's offset.
         let queue = MessageQueue::new("T", "broker-a", 0);
         let header = PullMessageRequest {
             consumer_group: "fail",
@@ -158,7 +164,7 @@ fn each_policy_decides_about_a_message_on_which_the_filter_fails() {
     });
     WAIT.until("a consumer that tells the reason", || {
         let run = lab.line("consume T -g fail --idle 1");
-        run.status == 4 && run.err.contains("offset 2 of T")
+        run.status == INCOMPLETE && run.err.contains("offset 2 of T")
     });
     lab.ok("filterAttach f -g fail -t T --on-error drop");
     assert_eq!(scene.gets(0, "fail", 5), [0, 4]);
@@ -226,7 +232,7 @@ fn without_a_filter_server_a_group_gets_nothing_and_health_says_so() {
     let (numbers, refusal) = scene.pull(lab.broker(0), ("G", "T"), 4);
     assert!(numbers.is_empty() && refusal.unwrap().contains("no filter server"));
     assert!(
-        lab.fails("filterAttach f -g H -t T --param by=2", 3)
+        lab.fails("filterAttach f -g H -t T --param by=2", REFUSED)
             .contains("Start mqfiltersrv")
     );
     scene
@@ -250,16 +256,16 @@ fn a_broker_that_was_away_is_named_and_mended_by_the_same_command() {
     let run = lab.line(&format!("filterDeploy f {}", scene.file(DIVISIBLE)));
     assert_eq!(
         (run.status, &*run.out),
-        (4, "f@1 is deployed at broker-a\n")
+        (INCOMPLETE, "f@1 is deployed at broker-a\n")
     );
     let attach = "filterAttach f -g G -t T --param by=2";
     let run = lab.line(attach);
     assert!(
-        run.status == 4 && run.err.contains("broker-b was not reached"),
+        run.status == INCOMPLETE && run.err.contains("broker-b was not reached"),
         "{run:?}"
     );
     let second = lab.line("filterAttach f -g Detached -t T --param by=2");
-    assert_eq!(second.status, 4);
+    assert_eq!(second.status, INCOMPLETE);
     scene
         .runtime
         .block_on(cluster.start_role(Role::Broker(1)))
@@ -307,10 +313,13 @@ fn a_broker_that_was_away_is_named_and_mended_by_the_same_command() {
                 .block_on(scene.client.admin().raw(lab.broker(broker), deploy))
                 .unwrap()
                 .code,
-            0
+            response::SUCCESS
         );
     }
-    assert!(lab.fails(attach, 1).contains("f@2 is not the same module"));
+    assert!(
+        lab.fails(attach, USAGE)
+            .contains("f@2 is not the same module")
+    );
     let attach = "filterAttach f@1 -g G -t T";
 
     super::support::register_ghost(
@@ -326,7 +335,7 @@ fn a_broker_that_was_away_is_named_and_mended_by_the_same_command() {
     ] {
         let run = lab.line(line);
         assert!(
-            run.status == 4 && run.err.contains("broker-c"),
+            run.status == INCOMPLETE && run.err.contains("broker-c"),
             "{line}: {run:?}"
         );
     }
@@ -339,7 +348,11 @@ fn wrong_input_and_input_past_a_limit_are_refused_by_name() {
     let (module, long) = (scene.file(DIVISIBLE), "x".repeat(4096));
     let attach = "filterAttach f -g G -t T";
     for (line, status, named) in [
-        (&*format!("filterDeploy a@b {module}"), 3, "letters, digits"),
+        (
+            &*format!("filterDeploy a@b {module}"),
+            REFUSED,
+            "letters, digits",
+        ),
         (
             &format!(
                 "filterDeploy g {}",
@@ -347,35 +360,43 @@ fn wrong_input_and_input_past_a_limit_are_refused_by_name() {
                     .join("LICENSE")
                     .display()
             ),
-            3,
+            REFUSED,
             "LICENSE",
         ),
-        (attach, 3, "does not start with these parameters"),
-        (&format!("{attach} --param by=two"), 3, "does not start"),
-        (&format!("{attach} --param by"), 1, "NAME=VALUE"),
+        (attach, REFUSED, "does not start with these parameters"),
+        (
+            &format!("{attach} --param by=two"),
+            REFUSED,
+            "does not start",
+        ),
+        (&format!("{attach} --param by"), USAGE, "NAME=VALUE"),
         (
             &format!("{attach} --param by=1 say=2"),
-            1,
+            USAGE,
             "belongs to no option",
         ),
-        (&format!("{attach} --param by=1 --param by=2"), 1, "twice"),
+        (
+            &format!("{attach} --param by=1 --param by=2"),
+            USAGE,
+            "twice",
+        ),
         (
             &format!("{attach} --param by=1 --param say={long}"),
-            3,
+            REFUSED,
             "at most 4096 bytes",
         ),
-        (&format!("{attach} --on-error ignore"), 1, "dead-letter"),
-        ("filterAttach f@0 -g G -t T", 1, "from 1"),
-        ("filterAttach f@2 -g G -t T", 5, "no filter f@2"),
-        ("filterAttach f -g G -t Typo", 5, "Typo"),
+        (&format!("{attach} --on-error ignore"), USAGE, "dead-letter"),
+        ("filterAttach f@0 -g G -t T", USAGE, "from 1"),
+        ("filterAttach f@2 -g G -t T", NOT_FOUND, "no filter f@2"),
+        ("filterAttach f -g G -t Typo", NOT_FOUND, "Typo"),
         (
             "filterAttach f -g TOOLS_CONSUMER -t T",
-            3,
+            REFUSED,
             "a group of your own",
         ),
-        ("filterDetach -g G -t T", 5, "group G"),
-        ("filterDelete g", 5, "no filter g"),
-        ("filterTest g -t T", 5, "no filter g"),
+        ("filterDetach -g G -t T", NOT_FOUND, "group G"),
+        ("filterDelete g", NOT_FOUND, "no filter g"),
+        ("filterTest g -t T", NOT_FOUND, "no filter g"),
     ] {
         let error = scene.lab.fails(line, status);
         assert!(error.contains(named), "{line}: {error}");
@@ -448,13 +469,14 @@ fn only_an_administrator_changes_filters_and_only_a_consumer_reads_their_failure
     });
     for line in [&*deploy, attach, "filterDetach -g G -t T", "filterDelete f"] {
         assert!(
-            lab.fails(&format!("{line} {someone}"), 3).contains("admin"),
+            lab.fails(&format!("{line} {someone}"), REFUSED)
+                .contains("admin"),
             "{line}"
         );
         lab.ok(&format!("{line} {admin}"));
         if line == attach {
             lab.ok(&format!("filterAttachments {someone}"));
-            lab.fails(&format!("filterAttachments -g G {someone}"), 3);
+            lab.fails(&format!("filterAttachments -g G {someone}"), REFUSED);
         }
     }
 }
@@ -494,6 +516,7 @@ accounts:
         .with_ext("topic", "T")
         .with_ext(DRY_RUN, "true")
         .with_body(Wire::connect(lab.broker(0)).unwrap().call(&pull).body);
+    // So far the white list has let the test in without an account. From now on it must sign.
     lab.ok("updateGlobalWhiteAddr -c DefaultCluster -g 127.0.0.2");
     let mut wire = Wire::connect(lab.broker(0)).unwrap();
     let module = Command::request(request::GET_FILTER_MODULE)
@@ -512,7 +535,7 @@ accounts:
                 "{list:?}"
             );
         }
-        assert_eq!(ask(module.clone()).code == 0, is_shown);
+        assert_eq!(ask(module.clone()).code == response::SUCCESS, is_shown);
         let verdict = ask(trial.clone());
         assert_eq!(verdict.ext.get(KEPT).is_some(), is_shown, "{verdict:?}");
     }
@@ -617,7 +640,7 @@ fn the_text_of_an_error_is_shown_wherever_the_failure_is() {
     let lab = &scene.lab;
     scene.send(A, [0]);
     scene.deploy("f", TALKATIVE);
-    let refusal = lab.fails("filterAttach f -g G -t T", 3);
+    let refusal = lab.fails("filterAttach f -g G -t T", REFUSED);
     assert!(refusal.contains("its own error: say why"), "{refusal}");
     lab.ok("filterAttach f -g G -t T --param why=no-price");
     lab.ok("filterAttach f -g D -t T --param why=no-price --on-error dead-letter");
@@ -649,6 +672,7 @@ fn a_missing_filter_is_a_problem_only_for_a_broker_that_has_its_topic() {
         .runtime
         .block_on(cluster.start_role(Role::Broker(1)))
         .unwrap();
+    // This would fail if `broker-b`, which lacks the topic, reported a problem.
     lab.ok("cluster wait --brokers 2 --seconds 20");
     lab.line("updateTopic -b broker-b -t OnlyAtA");
     assert!(scene.diagnosis().contains("lacks the filter f@1"));

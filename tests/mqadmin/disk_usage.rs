@@ -11,6 +11,9 @@ use super::backup::{plain, start};
 use super::support::{Lab, WAIT, register_ghost, runtime};
 use super::terminal::on_terminal;
 
+/// An exit status of `mqadmin`.
+const INCOMPLETE: i32 = 4;
+
 fn produce(lab: &Lab, topic: &str, count: usize, bytes: usize) {
     let body = format!("{} ", "x".repeat(bytes));
     lab.ok(&format!("topic produce {topic} {}", body.repeat(count)));
@@ -72,6 +75,7 @@ fn the_largest_topic_is_found_also_after_a_restart_and_a_purge() {
     let back_ms = lab.json("purgeTopic -t Clicks")["spaceBackAfter"]
         .as_i64()
         .unwrap();
+    // A little less than the 72 hours for which the log is kept.
     assert_eq!((back_ms - Clock::system().now_ms()) / 3_600_000, 71);
 }
 
@@ -99,6 +103,7 @@ fn the_free_space_runs_out_only_if_the_log_outgrows_it_before_it_expires() {
 #[test]
 fn the_totals_of_many_topics_name_the_failed_set_that_they_leave_out() {
     let lab = Lab::start(&[], 1);
+    // For more than 200 topics, the tool does not look up which of them a failed set has.
     let topics = Vec::from_iter((0..201).map(|number| {
         json!({ "topicName": format!("T{number}"), "readQueueNums": 1, "writeQueueNums": 1, "perm": 6 })
     }));
@@ -114,6 +119,6 @@ fn the_totals_of_many_topics_name_the_failed_set_that_they_leave_out() {
     register_ghost(&lab, "broker-z", &unused.to_string());
     let run = lab.line("topic top");
     let text = run.out + &run.err;
-    assert_eq!(run.status, 4, "{text}");
+    assert_eq!(run.status, INCOMPLETE, "{text}");
     assert!(text.contains("totals leave out broker-z"), "{text}");
 }

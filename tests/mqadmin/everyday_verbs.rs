@@ -9,6 +9,12 @@ use super::terminal::on_terminal;
 use super::users::with_users;
 use crate::processes::Setup;
 
+// Exit statuses of `mqadmin`.
+const USAGE: i32 = 1;
+const REFUSED: i32 = 3;
+const INCOMPLETE: i32 = 4;
+const NOT_FOUND: i32 = 5;
+
 const ROOT: &str = "--access-key root --secret-key root-hidden";
 const APP: &str = "--access-key app --secret-key app-hidden";
 
@@ -48,9 +54,12 @@ fn dead_letters_at_two_sets_are_listed_shown_replayed_and_discarded() {
     let shown = lab.ok("dlq show G -k bad3");
     assert_has(&shown, "Message Body:        bad3\n");
     assert_has(&shown, "Sent to:             T\n");
-    assert_has(&lab.fails("dlq show G -k other", 5), "`mqadmin dlq list G`");
-    lab.fails("dlq show Typo", 5);
-    lab.fails("dlq replay G", 1);
+    assert_has(
+        &lab.fails("dlq show G -k other", NOT_FOUND),
+        "`mqadmin dlq list G`",
+    );
+    lab.fails("dlq show Typo", NOT_FOUND);
+    lab.fails("dlq replay G", USAGE);
     service.mend();
     assert_eq!(json(&lab, "dlq replay G --tag B")["count"], 1);
     service.gets("bad3", 1);
@@ -93,7 +102,7 @@ fn messages_are_found_by_key_id_and_content() {
         "-k k --resume a:1",
     ] {
         assert_has(
-            &lab.fails(&format!("topic search Searched {options}"), 1),
+            &lab.fails(&format!("topic search Searched {options}"), USAGE),
             "has no effect with",
         );
     }
@@ -103,7 +112,7 @@ fn messages_are_found_by_key_id_and_content() {
 fn a_paused_group_gets_nothing_until_it_is_resumed() {
     let lab = Lab::start(&[], 2);
     lab.topic("T", 1);
-    lab.fails("group pause G", 5);
+    lab.fails("group pause G", NOT_FOUND);
     lab.ok("group create G --retries 3");
     lab.ok("topic produce T one");
     assert_has(
@@ -182,15 +191,16 @@ fn changes_name_the_old_and_the_new_value() {
             .map(|quota| quota["limit"].as_i64().unwrap()),
     );
     limits.sort_unstable();
+    // Each of the two brokers lists each quota.
     assert_eq!(limits, [50, 50, 60, 60, 70, 70]);
     for (line, status) in [
-        ("quota set topic T consume.rate=1", 1),
-        ("quota set topic T perm=4", 1),
-        ("quota set queue T send.rate=1", 1),
-        ("quota set topic T", 1),
-        ("quota set topic T send.rate=fast", 3),
-        ("quota set topic Typo send.rate=1", 5),
-        ("quota set user typo send.rate=1", 3),
+        ("quota set topic T consume.rate=1", USAGE),
+        ("quota set topic T perm=4", USAGE),
+        ("quota set queue T send.rate=1", USAGE),
+        ("quota set topic T", USAGE),
+        ("quota set topic T send.rate=fast", REFUSED),
+        ("quota set topic Typo send.rate=1", NOT_FOUND),
+        ("quota set user typo send.rate=1", REFUSED),
     ] {
         lab.fails(&format!("{line} {ROOT}"), status);
     }
@@ -201,6 +211,7 @@ fn rights_are_granted_and_revoked_one_by_one_at_every_member() {
     let lab = with_users(2, 2);
     let run = |line: &str| lab.line(&format!("{line} {ROOT}"));
     let ok = |line: &str| lab.ok(&format!("{line} {ROOT}"));
+    // Also checks that all four members agree.
     let may = |right: &str| {
         let members = lab.cluster.brokers().iter().chain(lab.cluster.slaves());
         let verdicts =
@@ -212,7 +223,7 @@ fn rights_are_granted_and_revoked_one_by_one_at_every_member() {
     ok("cluster wait --brokers 4");
     ok("topic create T");
     ok("group create G");
-    assert_eq!(run("user grant app Pub Topic:T").status, 3);
+    assert_eq!(run("user grant app Pub Topic:T").status, REFUSED);
     ok("user create app -p app-hidden");
     for line in [
         "user grant app All *",
@@ -237,7 +248,7 @@ fn rights_are_granted_and_revoked_one_by_one_at_every_member() {
     assert!(may("Pub Topic:T") && may("Sub Topic:T") && may("Sub Group:G"));
     ok("user revoke app Pub Topic:T");
     assert!(!may("Pub Topic:T") && may("Sub Topic:T"));
-    assert_eq!(run("user revoke app Pub Topic:T").status, 5);
+    assert_eq!(run("user revoke app Pub Topic:T").status, NOT_FOUND);
 
     ok("user grant app All Topic:*");
     ok("user grant app Pub Topic:T --deny");
@@ -256,7 +267,7 @@ fn rights_are_granted_and_revoked_one_by_one_at_every_member() {
         json!([])
     );
     let wrong_action = run("user grant app Read Topic:T");
-    assert_eq!(wrong_action.status, 1);
+    assert_eq!(wrong_action.status, USAGE);
     assert_has(&wrong_action.err, ": ACTIONS is \"Read\"");
     assert_has(&run("user grant app Pub T").err, "Topic:Orders");
 }
@@ -270,7 +281,7 @@ fn after_an_election_the_only_set_is_backed_up_and_an_old_id_is_found() {
     lab.ok("cluster wait --brokers 2");
     lab.topic("T", 1);
     let id = lab.json("sendMessage -t T -p kept")["offsetId"].clone();
-    lab.fails("broker elect broker-x", 5);
+    lab.fails("broker elect broker-x", NOT_FOUND);
     WAIT.until("the election", || {
         lab.line("broker elect broker-a").status == 0
     });
@@ -396,7 +407,7 @@ fn a_reset_that_may_only_rewind_gives_a_new_group_its_start_in_every_queue() {
 fn a_common_option_has_its_effect_or_gets_a_warning() {
     let lab = Lab::shared();
     assert_has(
-        &lab.fails("cluster wait --brokers 99 --timeout 0.5", 3),
+        &lab.fails("cluster wait --brokers 99 --timeout 0.5", REFUSED),
         "mqadmin cluster wait: not ready after 0.5 s",
     );
     for (line, warning) in [
@@ -446,5 +457,5 @@ fn consume_names_the_sets_whose_messages_it_leaves_out() {
         Some(cluster.run("topic consume T --each body"))
             .filter(|run| run.err.contains("`mqadmin cluster join broker-b`"))
     });
-    assert_eq!((run.status, &*run.out), (4, "a\n"));
+    assert_eq!((run.status, &*run.out), (INCOMPLETE, "a\n"));
 }

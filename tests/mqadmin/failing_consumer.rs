@@ -7,7 +7,7 @@ use minimq_client::{
     Client, Delivery, Filter, Message, MessageQueue, OrderedOutcome, Outcome, PushConsumer,
     StartFrom,
 };
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::{Command, name};
 use tokio::runtime::Runtime;
 
@@ -146,7 +146,7 @@ pub(crate) async fn bury(client: &Client, broker: &str, group: &str, properties:
         send.ext.push(field, "0");
     }
     let answer = client.admin().raw(broker, send).await.unwrap();
-    assert_eq!(answer.code, 0, "{}", answer.remark());
+    assert_eq!(answer.code, response::SUCCESS, "{}", answer.remark());
 }
 
 /// Waits until a group has so many dead letters, and returns their list.

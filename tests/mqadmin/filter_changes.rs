@@ -201,6 +201,7 @@ fn a_dead_letter_of_the_filter_is_filtered_again_until_a_handler_has_had_it() {
         });
     let consumer = scene.runtime.block_on(consumer).unwrap();
     dead_letters(lab, "G", 2);
+    // The first filter drops -1 and lets -2 reach the handler. The second would drop -2, but no longer applies to it.
     for (expression, attempts) in [("SequenceId=-2", 1), ("SequenceId=0", 2)] {
         lab.ok(&format!("filter attach --where {expression} -g G -t T"));
         lab.ok("deadLetterReplay -g G --all");

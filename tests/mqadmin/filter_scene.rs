@@ -2,7 +2,7 @@
 
 use minimq_client::{Client, Message, MessageQueue};
 use minimq_protocol::Command;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{PullMessageRequest, PullMessageResponse};
 use minimq_protocol::message::split_records;
 use minimq_protocol::sys_flag::pull::SUBSCRIPTION;
@@ -61,7 +61,7 @@ impl Scene {
             .ok(&format!("filterDeploy {name} {}", self.file(module)))
     }
 
-    /// Returns the ids.
+    /// Sends a message for each number, which is its `SequenceId`, to queue 0. Returns the message ids.
     pub(super) fn send(
         &self,
         (topic, broker): (&str, &str),
@@ -107,7 +107,7 @@ impl Scene {
             let request = Command::request_with(request::PULL_MESSAGE, &header);
             let admin = self.client.admin().timeout(WAIT.0);
             let answer = self.runtime.block_on(admin.raw(addr, request)).ok()?;
-            if answer.code == 1 {
+            if answer.code == response::SYSTEM_ERROR {
                 return Some(Some(answer.remark().to_owned()));
             }
             queue_offset = answer
@@ -123,6 +123,7 @@ impl Scene {
         (numbers, refusal)
     }
 
+    /// The numbers that a group gets of `T` up to the offset `end`, from the broker with this index. No pull may fail.
     pub(super) fn gets(&self, broker: usize, group: &str, end: i64) -> Vec<i64> {
         let (numbers, refusal) = self.pull(self.lab.broker(broker), (group, "T"), end);
         assert_eq!(refusal, None);

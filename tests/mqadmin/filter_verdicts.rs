@@ -8,7 +8,7 @@ use super::support::WAIT;
 
 #[test]
 fn the_state_of_a_message_says_what_the_filter_of_its_group_does_with_it() {
-    // Records have the broker's IP address, and the name server has this name.
+    // The broker's addresses then differ: records have its IP address, while the name server knows it as `localhost`.
     let scene = Scene::start(crate::cluster_builder().set("brokerIP1", "localhost"));
     let lab = &scene.lab;
     scene.send(A, [1]);

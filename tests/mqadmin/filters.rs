@@ -8,6 +8,13 @@ use serde_json::{Value, json};
 
 use super::support::{Lab, WAIT, bare, finish, rows};
 
+// Exit statuses of `mqadmin`.
+const USAGE: i32 = 1;
+const UNREACHED: i32 = 2;
+const REFUSED: i32 = 3;
+const INCOMPLETE: i32 = 4;
+const NOT_FOUND: i32 = 5;
+
 /// A filter that keeps messages whose `SequenceId` has the remainder `rest` when divided by `by`.
 pub(crate) fn modulo(by: u32, rest: u32) -> String {
     format!(
@@ -124,7 +131,7 @@ fn a_module_is_tried_on_a_file_and_on_a_topic() {
 
     std::fs::write(path("failing.wat"), FAILING).unwrap();
     let run = bare(&format!("filterTest {} -f {file}", path("failing.wat")));
-    assert_eq!(run.status, 4, "{run:?}");
+    assert_eq!(run.status, INCOMPLETE, "{run:?}");
     assert!(
         run.out.contains("10 failed")
             && run
@@ -134,10 +141,10 @@ fn a_module_is_tried_on_a_file_and_on_a_topic() {
     );
     std::fs::write(path("wrong.wat"), "(module (import \"wasi\" \"x\" (func)))").unwrap();
     let run = bare(&format!("filterTest {} -f {file}", path("wrong.wat")));
-    assert_eq!(run.status, 3, "{run:?}");
+    assert_eq!(run.status, REFUSED, "{run:?}");
     assert!(run.err.contains("wrong.wat"), "{run:?}");
-    assert_eq!(bare(&format!("filterTest {module}")).status, 1);
-    assert_eq!(bare("filterTest /no/such/module -f x").status, 5);
+    assert_eq!(bare(&format!("filterTest {module}")).status, USAGE);
+    assert_eq!(bare("filterTest /no/such/module -f x").status, NOT_FOUND);
 }
 
 #[test]
@@ -196,12 +203,15 @@ fn a_module_is_uploaded_to_the_filter_servers_and_listed() {
         2,
         "{shown}"
     );
-    let err = lab.fails("filterList -a 127.0.0.1:1", 2);
+    let err = lab.fails("filterList -a 127.0.0.1:1", UNREACHED);
     assert!(err.contains("127.0.0.1:1"), "{err}");
     // A broker is not a filter server.
-    let err = lab.fails(&format!("filterList -a {}", lab.broker(0)), 3);
+    let err = lab.fails(&format!("filterList -a {}", lab.broker(0)), REFUSED);
     assert!(err.contains("CODE: 3"), "{err}");
-    lab.fails(&format!("filterPush {module} -t NoSuchTopic -g G"), 5);
+    lab.fails(
+        &format!("filterPush {module} -t NoSuchTopic -g G"),
+        NOT_FOUND,
+    );
 }
 
 #[test]
@@ -222,7 +232,7 @@ fn a_new_project_passes_its_own_test_without_a_registry() {
     assert!(tested.out.contains("1 passed"), "{tested:?}");
     // Existing files are not overwritten.
     let again = bare(&format!("filterNew {}", project.display()));
-    assert_eq!(again.status, 3, "{again:?}");
+    assert_eq!(again.status, REFUSED, "{again:?}");
     assert!(again.err.contains("exists already"), "{again:?}");
 }
 

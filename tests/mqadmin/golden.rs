@@ -135,7 +135,7 @@ fn a_broker_reports_every_value_that_a_stock_broker_reports() {
 fn fixed_texts_of_the_stock_tool_are_printed() {
     let lab = Lab::shared();
     lab.topic("WordsT", 1);
-    // The lines of the recorded output, without the parts that differ between clusters.
+    // Puts this cluster's addresses and topic into recorded output.
     let own_of = |text: &str| {
         text.replace("127.0.0.1:10911", lab.broker(0))
             .replace("127.0.0.1:9876", lab.name_server())

@@ -5,6 +5,9 @@ use serde_json::{Value, json};
 
 use super::support::{Lab, WAIT, rows, runtime};
 
+/// An exit status of `mqadmin`.
+const NOT_FOUND: i32 = 5;
+
 #[test]
 fn a_group_is_made_changed_shown_and_deleted() {
     let lab = Lab::shared();
@@ -43,7 +46,7 @@ fn a_group_is_made_changed_shown_and_deleted() {
         lab.ok("deleteSubGroup -b broker-a -g Made"),
         format!("delete subscription group [Made] from broker [{a}] success.\n")
     );
-    lab.fails("getConsumerConfig -g Made", 5);
+    lab.fails("getConsumerConfig -g Made", NOT_FOUND);
     lab.ok("updateSubGroup -c DefaultCluster -g Made");
     let gone = lab.ok("deleteSubGroup -c DefaultCluster -g Made -r true");
     assert!(
@@ -125,6 +128,7 @@ fn members_and_progress_are_shown() {
         .filter(|row| row[0] == "Progress")
         .collect();
     assert_eq!(queues.len(), 4, "{text}");
+    // The broker's offset, the consumer's offset, the client's IP address, and the lag.
     for row in queues {
         assert_eq!(row[3..7], ["2", "2", host, "0"], "{text}");
     }
@@ -217,12 +221,12 @@ fn members_and_progress_are_shown() {
         status["clients"][0]["info"]["properties"]["PROP_CONSUME_TYPE"],
         "CONSUME_PASSIVELY"
     );
-    let err = lab.fails("consumerStatus -g ProgressCG -i nobody", 5);
+    let err = lab.fails("consumerStatus -g ProgressCG -i nobody", NOT_FOUND);
     assert!(
         err.contains("<nobody> not online") && err.contains("CODE: 1"),
         "{err}"
     );
-    let err = lab.fails("producerConnection -g NoGroup -t Progress", 5);
+    let err = lab.fails("producerConnection -g NoGroup -t Progress", NOT_FOUND);
     assert!(err.contains("NoGroup"), "{err}");
     runtime.block_on(client.shutdown());
 }

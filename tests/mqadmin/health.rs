@@ -3,8 +3,9 @@
 use std::io::Write;
 
 use minimq_protocol::Command;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::PullMessageRequest;
+use minimq_protocol::sys_flag::pull::{CLASS_FILTER, SUBSCRIPTION};
 use minimq_remoting::{Client, ClientConfig};
 use minimq_test_servers::{LocalBroker, name_server};
 use minimq_testkit::{Keys, Mount, ports, skip};
@@ -15,8 +16,12 @@ use super::support::{Lab, WAIT, bare, runtime};
 use super::terminal::on_terminal;
 use crate::metrics::{metrics, values};
 
+// Exit statuses of `mqadmin`.
+const REFUSED: i32 = 3;
+const INCOMPLETE: i32 = 4;
+
 /// Waits for an error of this kind that has these words. `--check` must fail then.
-fn error_found(name_server: &str, kind: &str, words: &str) {
+fn until_error_found(name_server: &str, kind: &str, words: &str) {
     let mut last = None;
     let found = WAIT.attempt(|| {
         let run = last.insert(bare(&format!(
@@ -31,7 +36,7 @@ fn error_found(name_server: &str, kind: &str, words: &str) {
     let run = last.unwrap();
     assert!(found.is_some(), "{kind}, {words}: {run:?}");
     assert!(
-        run.status == 4 && run.err.contains("errors found"),
+        run.status == INCOMPLETE && run.err.contains("errors found"),
         "{run:?}"
     );
 }
@@ -47,7 +52,7 @@ fn a_broker_that_takes_no_messages_is_in_trouble_for_every_command() {
     let lab = Lab::start(&[], 1);
     assert_eq!(lab.ok("clusterWait"), "the brokers are ready\n");
     lab.ok("clusterDiagnose --check");
-    let few = lab.fails("clusterWait --brokers 2 --seconds 0", 3);
+    let few = lab.fails("clusterWait --brokers 2 --seconds 0", REFUSED);
     assert!(few.contains("1 of 2 brokers"), "{few}");
 
     lab.ok("updateBrokerConfig -b broker-a -k brokerPermission -v 4");
@@ -62,14 +67,14 @@ fn a_broker_that_takes_no_messages_is_in_trouble_for_every_command() {
         broker["error"].as_str().unwrap().contains("read-only"),
         "{broker}"
     );
-    error_found(lab.name_server(), "cannot do its job", "read-only");
+    until_error_found(lab.name_server(), "cannot do its job", "read-only");
     // Without the option, a diagnosis that is complete has succeeded.
     assert!(
         lab.ok("clusterDiagnose")
             .contains("ERROR cannot do its job")
     );
     assert!(
-        lab.fails("clusterWait --seconds 0", 3)
+        lab.fails("clusterWait --seconds 0", REFUSED)
             .contains("read-only")
     );
 
@@ -85,7 +90,7 @@ fn a_broker_that_takes_no_messages_is_in_trouble_for_every_command() {
 fn a_broker_with_access_control_is_not_away_but_needs_an_account() {
     let (lab, _folder) = guarded();
     let run = lab.line("status");
-    assert_eq!(run.status, 4, "{run:?}");
+    assert_eq!(run.status, INCOMPLETE, "{run:?}");
     assert!(
         run.out.contains("NEEDS ACCOUNT") && !run.out.contains("AWAY"),
         "{run:?}"
@@ -93,7 +98,7 @@ fn a_broker_with_access_control_is_not_away_but_needs_an_account() {
     assert!(run.err.contains("--access-key"), "{run:?}");
     let check = lab.line("clusterDiagnose --check");
     assert!(
-        check.status == 4
+        check.status == INCOMPLETE
             && check.out.contains("Not examined: ")
             && check.out.contains(lab.broker(0)),
         "{check:?}"
@@ -116,7 +121,7 @@ fn queues_that_are_written_but_not_read_are_an_error() {
         run.status == 0 && run.err.contains("nobody gets"),
         "{run:?}"
     );
-    error_found(
+    until_error_found(
         lab.name_server(),
         "queues without readers",
         "topic Half at broker-a",
@@ -133,7 +138,7 @@ fn two_masters_with_one_name_are_an_error() {
     let mut twin = runtime.block_on(LocalBroker::start(
         keys.set("namesrvAddr", lab.name_server()),
     ));
-    error_found(lab.name_server(), "cannot do its job", "is master too");
+    until_error_found(lab.name_server(), "cannot do its job", "is master too");
     runtime.block_on(twin.stop());
 }
 
@@ -152,7 +157,7 @@ fn an_elected_set_that_never_gets_a_master_is_an_error() {
         ])
         .set("namesrvAddr", &addr);
     let mut member = runtime.block_on(LocalBroker::start(keys));
-    error_found(&addr, "no master", "headless");
+    until_error_found(&addr, "no master", "headless");
     runtime.block_on(member.stop());
 }
 
@@ -183,7 +188,7 @@ fn a_filter_that_blocks_one_queue_is_an_error_although_it_works_on_another() {
             topic: "Blocked",
             queue_id,
             max_msg_nums: 1,
-            sys_flag: 12,
+            sys_flag: SUBSCRIPTION | CLASS_FILTER,
             subscription: Some("*"),
             ..PullMessageRequest::default()
         };
@@ -192,11 +197,18 @@ fn a_filter_that_blocks_one_queue_is_an_error_although_it_works_on_another() {
         runtime.block_on(answer).unwrap().code
     };
     let state = || lab.json("filterList")[0]["filters"][0]["state"].clone();
-    assert_eq!((pull(0), pull(1)), (1, 0));
+    assert_eq!(
+        (pull(0), pull(1)),
+        (response::SYSTEM_ERROR, response::SUCCESS)
+    );
+    // A single failure does not count yet.
     assert_eq!(state(), "active");
-    assert_eq!((pull(0), pull(1)), (1, 0));
+    assert_eq!(
+        (pull(0), pull(1)),
+        (response::SYSTEM_ERROR, response::SUCCESS)
+    );
     assert_eq!(state(), "failing");
-    error_found(lab.name_server(), "filter failing", "Blocked@BlockedCG");
+    until_error_found(lab.name_server(), "filter failing", "Blocked@BlockedCG");
 }
 
 #[test]
@@ -254,7 +266,7 @@ fn a_set_that_has_only_slaves_refuses_sends_while_another_works() {
         .with(["brokerName=b", "brokerRole=SLAVE", "brokerId=1"])
         .set("namesrvAddr", lab.name_server());
     let mut slave = runtime.block_on(LocalBroker::start(keys));
-    error_found(lab.name_server(), "no master", "b has only slaves");
+    until_error_found(lab.name_server(), "no master", "b has only slaves");
     let report = lab.line("cluster health --json").out;
     assert!(
         report.contains("Sends to b are refused: no master answers. Sends to broker-a work."),
@@ -269,7 +281,7 @@ fn a_cluster_without_brokers_is_an_error() {
     let runtime = runtime();
     let _inside = runtime.enter();
     let server = name_server(&Keys::name_server(folder.path()));
-    error_found(&server.local_addr().to_string(), "no broker", "registered");
+    until_error_found(&server.local_addr().to_string(), "no broker", "registered");
 }
 
 #[test]

@@ -9,6 +9,10 @@ use super::failing_consumer::fill;
 use super::support::{Lab, Run, WAIT, commit, runtime};
 use super::users::with_users;
 
+// Exit statuses of `mqadmin`.
+const USAGE: i32 = 1;
+const INCOMPLETE: i32 = 4;
+
 /// The arguments of each command in a finding's remedy.
 pub(crate) fn commands_of(finding: &Value) -> Vec<String> {
     let quoted = finding["remedy"].as_str().unwrap().split('`');
@@ -141,7 +145,7 @@ fn closed_routes_are_found() {
     assert_eq!(lab.line("wipeWritePerm -b broker-a").status, 0);
     let health = lab.line("cluster health --check --json");
     assert!(
-        health.status == 4
+        health.status == INCOMPLETE
             && health
                 .out
                 .contains("Sends are refused: the routes are closed"),
@@ -253,7 +257,7 @@ fn abandoned_groups_are_counted_listed_and_deleted_together() {
         "10 groups are deleted.\n"
     );
     assert_eq!(lab.ok("group list").matches("cache-").count(), 2);
-    lab.fails("group delete cache-2 --idle 1d", 1);
+    lab.fails("group delete cache-2 --idle 1d", USAGE);
 }
 
 #[test]

@@ -10,7 +10,9 @@ use crate::processes::{Setup, TestCluster};
 #[derive(Clone, Copy)]
 enum Reaction {
     Warns,
+    /// With this exit status.
     Fails(i32),
+    /// Starts a resize, which pauses the sends to an ordered topic until it has ended.
     Resizes,
 }
 use Reaction::{Fails, Resizes, Warns};
@@ -21,6 +23,7 @@ struct Case {
     key: &'static str,
     value: Value,
     flat_option: &'static str,
+    /// A part of the warning or the refusal.
     words: &'static str,
     /// Of `apply`, the verb, the flat command and the import.
     reactions: [Reaction; 4],
@@ -166,7 +169,7 @@ fn each_risk_is_found_through_each_command() {
     let cluster = Setup::sets("a").start_without_catalog();
     cluster.ok("group create billing");
     let mut names = (0..).map(|number| format!("N{number}"));
-    let mut tries = |case: &Case| {
+    let mut check_case = |case: &Case| {
         for (index, reaction) in case.reactions.into_iter().enumerate() {
             let name = names.next().unwrap();
             let line = &case.prepare(&cluster, &name)[index];
@@ -174,6 +177,7 @@ fn each_risk_is_found_through_each_command() {
                 Warns => cluster.fails_with(line, 0, case.words),
                 Fails(status) => cluster.fails_with(line, status, case.words),
                 Resizes => {
+                    // Dropping the program interrupts the resize.
                     Program::spawn(cluster.command(line)).wait_for_output("for producers to fetch");
                     cluster.refuses_sends("a", &name, "paused");
                     cluster.fails_with(line, 0, "stay paused");
@@ -183,9 +187,9 @@ fn each_risk_is_found_through_each_command() {
             }
         }
     };
-    everywhere.iter().for_each(&mut tries);
+    everywhere.iter().for_each(&mut check_case);
     cluster.ok("cluster init");
-    everywhere.iter().chain(&with_catalog).for_each(tries);
+    everywhere.iter().chain(&with_catalog).for_each(check_case);
 }
 
 #[test]
