@@ -38,6 +38,7 @@ fn every_recorded_expression_has_the_recorded_result() {
     let (mut wrong, mut seen) = (Vec::new(), BTreeSet::new());
     let mut rows = 0;
     for line in table.lines().skip(1) {
+        // Expression, properties, result, and for an error its kind.
         let columns: Vec<&str> = line.split('\t').collect();
         let text: String = serde_json::from_str(columns[0]).unwrap();
         if NEWER.contains(&text.as_str()) {
@@ -95,7 +96,7 @@ fn result_of(text: &str) -> String {
     }
 }
 
-/// The results are those of `rocketmq-filter` 5.5.0, with each operator in the place of `@`.
+/// The results are those of `rocketmq-filter` 5.5.0, with `CONTAINS`, `STARTSWITH` and `ENDSWITH` in the place of `@`.
 #[test]
 fn searches_in_text_have_the_results_of_5_x() {
     for (text, results) in [

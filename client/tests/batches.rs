@@ -47,7 +47,7 @@ async fn send(
     join_all(messages.into_iter().map(|one| producer.send_batched(one))).await
 }
 
-/// The topic and the bodies of each batch.
+/// The topic (field `b` of the short header) and the bodies of each batch.
 fn batches(fake: &Fake) -> Vec<(String, Vec<String>)> {
     let bodies = |batch: &Command| {
         let text = |body: &[u8]| String::from_utf8(body.to_vec()).unwrap();
@@ -79,7 +79,7 @@ async fn a_batch_is_full_with_exactly_its_bytes() {
     )
     .await;
     let record = fake.requests(request::SEND_BATCH_MESSAGE)[0].body.len() / 2;
-    // How many of four messages are sent before the shutdown.
+    // The bytes that a batch may have beyond three records, and how many of four messages go before the shutdown.
     for (more, at_once) in [(0, 3), (1, 3), (record - 1, 3), (record, 4)] {
         let before = sizes(&fake).len();
         let batching = Batching {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use minimq_client::{Client, ClientTls, Credentials, Delivery, Message, SerializeType};
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use parking_lot::Mutex;
 
 use crate::support::applications::{reading, writing};
@@ -53,7 +53,7 @@ async fn signed_requests_are_served_and_others_are_not() {
         let producer = wrong.producer("wrong").retries(0).build().await.unwrap();
         let error = producer.send(Message::new("signed", "x")).await;
         let error = error.unwrap_err();
-        assert_eq!(error.code(), Some(1), "{error}");
+        assert_eq!(error.code(), Some(response::SYSTEM_ERROR), "{error}");
     }
 }
 

@@ -21,6 +21,7 @@ use crate::support::{Seen, WAIT};
 
 /// Far longer than any of these tests takes.
 const LONG: Duration = Duration::from_secs(60);
+/// The fake gives it four queues. With the queue of its retry topic, a consumer has five.
 const TOPIC: &str = "topic";
 
 async fn start() -> (Fake, Client) {
@@ -42,8 +43,8 @@ fn pulls(fake: &Fake) -> Vec<Command> {
     all.filter(own).collect()
 }
 
-/// Gives the client time to send further requests: waits for some requests and answers.
-async fn a_while(client: &Client) {
+/// Makes many round trips, during which the client would send any request that it has pending.
+async fn give_time(client: &Client) {
     for _ in 0..200 {
         client.route(TOPIC).await.unwrap();
     }
@@ -150,7 +151,7 @@ async fn pulls_use_the_configured_size_and_waiting_time() {
 }
 
 /// Offers a consumer more messages than its limits allow, with handlers that wait. Returns how many messages it holds,
-/// and how many handlers run.
+/// and how many handlers run. Messages come four at a time, so the last pull may exceed the limit.
 async fn held(limits: impl FnOnce(Limited) -> Limited) -> (usize, usize) {
     let (fake, client) = start().await;
     let gate = Arc::new(Semaphore::new(0));
@@ -174,7 +175,7 @@ async fn held(limits: impl FnOnce(Limited) -> Limited) -> (usize, usize) {
     loop {
         WAIT.until_async("all are held", async || consumer.unfinished() == delivered)
             .await;
-        a_while(&client).await;
+        give_time(&client).await;
         if pulls(&fake).len() * 4 == delivered {
             break;
         }
@@ -207,7 +208,8 @@ async fn pulls_pause_at_the_maximum_number_of_messages() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pulls_pause_at_the_maximum_size_of_messages() {
-    let limits = |limited: Limited| Limited(limited.0.max_held_bytes(21 * 15).concurrency(2));
+    let body_len = 21;
+    let limits = |limited: Limited| Limited(limited.0.max_held_bytes(body_len * 15).concurrency(2));
     assert_eq!(held(limits).await, (16, 2));
 }
 
@@ -238,7 +240,7 @@ async fn a_paused_queue_is_not_pulled_and_nothing_is_lost() {
     // The messages of the running pull are still returned. There is no further pull.
     fake.deliver(TOPIC, &["2", "3"]).await;
     assert_eq!(poll().await, [2, 3]);
-    a_while(&client).await;
+    give_time(&client).await;
     assert_eq!(pulls(&fake).len(), 2);
     let nothing = consumer.poll(Duration::from_millis(50)).await.unwrap();
     assert!(nothing.is_empty());
@@ -264,7 +266,7 @@ async fn a_suspended_consumer_pulls_nothing_until_it_is_resumed() {
     fake.deliver(TOPIC, &["1"]).await;
     WAIT.until_async("what is here is handled", async || seen.count("1") == 1)
         .await;
-    a_while(&client).await;
+    give_time(&client).await;
     assert_eq!(pulls(&fake).len(), 2);
     assert_eq!(consumer.assignment(), [queue(0)], "it stays a member");
     consumer.resume();
@@ -299,7 +301,7 @@ async fn offsets_are_committed_regularly_on_demand_and_at_shutdown() {
         consumer
     };
     let consumer = run(LONG).await;
-    a_while(&client).await;
+    give_time(&client).await;
     assert_eq!(commits(&fake), ["0"], "only where it starts");
     consumer.commit().await;
     assert_eq!(commits(&fake), ["0", "1"]);
@@ -341,7 +343,7 @@ async fn a_shutdown_waits_for_handlers_up_to_its_time_limit() {
     };
     let consumer = run(LONG).await;
     let ending = tokio::spawn(async move { consumer.shutdown().await });
-    a_while(&client).await;
+    give_time(&client).await;
     assert!(!ending.is_finished(), "it waits");
     gate.add_permits(1);
     ending.await.unwrap();

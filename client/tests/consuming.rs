@@ -391,7 +391,7 @@ async fn dropped_handles_leave_their_groups() {
         found.map_or(0, |found| found.connection_set.len())
     };
     let client = cluster.client().await;
-    for inside in [true, false] {
+    for is_dropped_in_runtime in [true, false] {
         let pushed = counting(&client, "push", "dropped", Filter::all(), &Seen::default()).await;
         let polled = client
             .pull_consumer("pull")
@@ -403,7 +403,7 @@ async fn dropped_handles_leave_their_groups() {
             members("push").await == 1 && members("pull").await == 1 && producers("send").await == 1
         })
         .await;
-        if inside {
+        if is_dropped_in_runtime {
             drop((pushed, polled, sending));
         } else {
             let elsewhere = std::thread::spawn(move || drop((pushed, polled, sending)));
@@ -423,6 +423,7 @@ async fn dropped_handles_leave_their_groups() {
     drop(second);
     let seen = Seen::default();
     let third = counting(&client, "push", "dropped", Filter::all(), &seen).await;
+    // Two queues, and that of the retry topic.
     WAIT.until_async("it consumes", async || third.assignment().len() == 3)
         .await;
     let sending = client.producer("send").build().await.unwrap();

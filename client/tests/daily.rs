@@ -10,7 +10,7 @@ use anyhow::Context;
 use futures_util::future::join_all;
 use minimq_client::hooks::SendHook;
 use minimq_client::{Batching, Client, Delivery, Error, Message, OrderedOutcome, Outcome};
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -111,6 +111,9 @@ async fn the_error_of_a_handler_travels_and_only_an_undecodable_body_is_not_retr
         });
     let _consumer = consumer.await.unwrap();
     let dead = dead_letters(&client, "G", 8).await;
+    let max_error_len = 1024;
+    // A handler that returns a decoding error gets no retry, however it wraps the error, and neither does one that
+    // rejects. Other failures get one.
     for (body, attempts, error) in [
         (
             "wrapped",
@@ -127,7 +130,7 @@ async fn the_error_of_a_handler_travels_and_only_an_undecodable_body_is_not_retr
     ] {
         let found = &dead[body];
         assert!(
-            found.0 == attempts && found.1.starts_with(error) && found.1.len() <= 1024,
+            found.0 == attempts && found.1.starts_with(error) && found.1.len() <= max_error_len,
             "{body}: {found:?}"
         );
     }
@@ -188,6 +191,7 @@ async fn an_ordered_handler_rejects_a_message_and_its_queue_goes_on() {
         consumer.figures().await.consumed == 1
     })
     .await;
+    // "x" and "1" fail once each, and "2" three times.
     assert_eq!(consumer.figures().await.failed, 5);
     client.shutdown().await;
 }
@@ -357,13 +361,13 @@ async fn no_message_overtakes_a_failed_one_with_its_key_and_a_shutdown_sends_the
         .unwrap();
     // With a known route, each send reaches its pending queue when it is first polled.
     producer.warm_up(&["topic"]).await.unwrap();
-    // All three keys have one hash, and so one queue.
+    // The three keys below collide in Java's `hashCode`, so they share one queue.
     let send = |key| producer.send_keyed_batched(key, Message::new("topic", "x"));
     let gate = Arc::new(std::sync::Barrier::new(2));
     let held = gate.clone();
     fake.script(request::SEND_BATCH_MESSAGE, move |_| {
         tokio::task::block_in_place(|| held.wait());
-        Reply::Refusal(13, "refused")
+        Reply::Refusal(response::MESSAGE_ILLEGAL, "refused")
     });
     let (sent, ()) = tokio::join!(
         join_all(["AaAa", "BBBB", "AaAa", "AaBB"].map(send)),
@@ -379,7 +383,10 @@ async fn no_message_overtakes_a_failed_one_with_its_key_and_a_shutdown_sends_the
             producer.shutdown().await;
         }
     );
-    assert_eq!(sent[1].as_ref().unwrap_err().code(), Some(13));
+    assert_eq!(
+        sent[1].as_ref().unwrap_err().code(),
+        Some(response::MESSAGE_ILLEGAL)
+    );
     assert!(
         matches!(&sent[2], Err(error @ Error::EarlierFailed { .. }) if error.never_sent()),
         "{sent:?}"

@@ -27,6 +27,7 @@ async fn until_counted(consumer: &PushConsumer) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_kind_of_consumer_logs_and_counts_a_dead_letter_once() {
+    // The logger is global, so the test needs a process of its own.
     if alone::passed_in_child() {
         return;
     }
@@ -52,6 +53,7 @@ async fn each_kind_of_consumer_logs_and_counts_a_dead_letter_once() {
     let delay = async |_| Outcome::retry_after(Duration::ZERO);
     let reject = async |_| Outcome::Reject;
     let panic = async |message: Delivery| assert!(message.body().is_empty());
+    // Each consumer, with the number of attempts after which it gives the message up.
     let consumers = [
         (retrying_once("failing").run(fail).await, 2),
         (retrying_once("panicking").run(panic).await, 2),

@@ -110,6 +110,8 @@ fn attempts(sets: &[Fake; 2]) -> [usize; 2] {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_send_stays_with_its_set_only_after_an_uncertain_attempt_on_a_topic_with_a_window() {
+    // After `SYSTEM_ERROR` the message may be stored, and after `NO_PERMISSION` it is not. `expected` is how the three
+    // attempts are divided between the sets.
     for (code, has_window, expected) in [
         (response::SYSTEM_ERROR, true, [0, 3]),
         (response::SYSTEM_ERROR, false, [1, 2]),

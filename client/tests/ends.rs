@@ -91,6 +91,7 @@ impl Everything {
         assert!(stream.next().now_or_never().is_none());
         fake.deliver("one", &["a handler runs", "one waits"]).await;
         fake.deliver("two", &["a handler runs", "one waits"]).await;
+        // Two handlers of the concurrent consumer, and one of the ordered one.
         begun.acquire_many(3).await.unwrap().forget();
         Self {
             client,

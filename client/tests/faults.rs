@@ -56,8 +56,7 @@ async fn consumer(client: &Client, topic: &str, invariants: &Invariants) -> Push
         .unwrap()
 }
 
-/// Waits until new messages are sent and delivered.
-async fn flows(invariants: &Invariants) {
+async fn until_messages_flow(invariants: &Invariants) {
     let (acknowledged, delivered) = (invariants.acknowledged(), invariants.delivered());
     WAIT.until_async("messages flow", async || {
         invariants.acknowledged() >= acknowledged + 20 && invariants.delivered() >= delivered + 20
@@ -74,21 +73,21 @@ async fn a_cut_slow_silent_or_refused_connection_loses_nothing() {
     let consumer = consumer(&client, "cut", &invariants).await;
     let other = cluster.client().await;
     let traffic = Traffic::start(producer(&other).await, "cut", &invariants);
-    flows(&invariants).await;
+    until_messages_flow(&invariants).await;
     // The cut may be within the length of a frame, a header or a record.
     for bytes in [1, 3, 4, 30, 150, 700, 3000] {
         proxy.end_connections(3, Fault::CutAfter(bytes)).await;
-        flows(&invariants).await;
+        until_messages_flow(&invariants).await;
     }
     proxy.set(Fault::Delay(Duration::from_millis(50)));
-    flows(&invariants).await;
+    until_messages_flow(&invariants).await;
     // The two clients lose their connections, and further ones are refused.
     proxy.end_connections(4, Fault::Down).await;
-    flows(&invariants).await;
+    until_messages_flow(&invariants).await;
     proxy.set(Fault::BlackHole);
     tokio::time::sleep(Duration::from_secs(1)).await;
     proxy.set(Fault::None);
-    flows(&invariants).await;
+    until_messages_flow(&invariants).await;
     traffic.end().await;
     invariants.hold().await;
     consumer.shutdown().await;
@@ -108,10 +107,10 @@ async fn a_connection_that_died_silently_is_replaced() {
     let consumer = consumer(&client, "stale", &invariants).await;
     let other = quick().await;
     let traffic = Traffic::start(producer(&other).await, "stale", &invariants);
-    flows(&invariants).await;
+    until_messages_flow(&invariants).await;
     // From now on the open connections are dead, but are not closed.
     proxy.set(Fault::Stale);
-    flows(&invariants).await;
+    until_messages_flow(&invariants).await;
     traffic.end().await;
     invariants.hold().await;
     consumer.shutdown().await;
@@ -175,14 +174,14 @@ async fn consumers_continue_after_a_broker_was_killed_and_restarted() {
     let other = cluster.client().await;
     let traffic = Traffic::start(producer(&other).await, "killed", &invariants);
     for _ in 0..2 {
-        flows(&invariants).await;
+        until_messages_flow(&invariants).await;
         // For clients this looks like a killed broker: connections end, and answers are lost.
         proxy.set(Fault::Down);
         cluster.stop_broker().await;
         cluster.start_broker().await;
         proxy.set(Fault::None);
     }
-    flows(&invariants).await;
+    until_messages_flow(&invariants).await;
     traffic.end().await;
     invariants.hold().await;
     one_owner_each(std::slice::from_ref(&consumer), "killed", 4).await;
@@ -198,11 +197,11 @@ async fn a_broker_that_restarts_with_another_address_is_found() {
     let consumer = consumer(&client, "moved", &invariants).await;
     let other = cluster.client().await;
     let traffic = Traffic::start(producer(&other).await, "moved", &invariants);
-    flows(&invariants).await;
+    until_messages_flow(&invariants).await;
     let before = cluster.broker_addr();
     cluster.move_broker().await;
     assert_ne!(before, cluster.broker_addr());
-    flows(&invariants).await;
+    until_messages_flow(&invariants).await;
     traffic.end().await;
     invariants.hold().await;
     one_owner_each(std::slice::from_ref(&consumer), "moved", 4).await;
@@ -222,9 +221,9 @@ async fn without_name_servers_known_topics_can_be_used() {
         .unwrap();
     let consumer = consumer(&client, "names", &invariants).await;
     let traffic = Traffic::start(producer(&client).await, "names", &invariants);
-    flows(&invariants).await;
+    until_messages_flow(&invariants).await;
     cluster.stop_name_server().await;
-    flows(&invariants).await;
+    until_messages_flow(&invariants).await;
     // A new consumer needs a route. There is none until the name server is back and the broker has registered.
     let waiting = cluster.client().await;
     assert!(waiting.route("names").await.is_err());
@@ -233,7 +232,7 @@ async fn without_name_servers_known_topics_can_be_used() {
         waiting.route("names").await.is_ok()
     })
     .await;
-    flows(&invariants).await;
+    until_messages_flow(&invariants).await;
     traffic.end().await;
     invariants.hold().await;
     consumer.shutdown().await;
@@ -305,7 +304,7 @@ async fn twenty_consumers_that_start_and_stop_share_every_queue() {
         }
     }
     one_owner_each(&consumers, "churn", 16).await;
-    flows(&invariants).await;
+    until_messages_flow(&invariants).await;
     let rest = consumers.split_off(5);
     drop(rest);
     one_owner_each(&consumers, "churn", 16).await;
@@ -344,12 +343,12 @@ async fn ordered_handlers_never_run_concurrently_while_queues_change_their_owner
     for _ in 0..4 {
         let client = cluster.client().await;
         members.push((run(&client).await, client));
-        flows(&invariants).await;
+        until_messages_flow(&invariants).await;
     }
     for _ in 0..3 {
         let (leaving, _) = members.remove(0);
         leaving.shutdown().await;
-        flows(&invariants).await;
+        until_messages_flow(&invariants).await;
     }
     let consumers: Vec<PushConsumer> = members.iter().map(|(one, _)| one.clone()).collect();
     one_owner_each(&consumers, "orderly", 6).await;

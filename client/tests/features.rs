@@ -211,6 +211,8 @@ async fn hooks_can_refuse_messages_and_traces_contain_all_messages() {
         let all = found.lock();
         all.iter().find(|record| record[0] == kind).unwrap().clone()
     };
+    // The fields are: kind, time, region, group, topic, id, tag, keys, broker, body length, duration, message type,
+    // offset id, success.
     let sent = find("Pub");
     assert_eq!(sent.len(), 14);
     assert_eq!(sent[3..9].join(" "), {
@@ -222,6 +224,8 @@ async fn hooks_can_refuse_messages_and_traces_contain_all_messages() {
     });
     assert_eq!((&*sent[9], &*sent[11], &*sent[13]), ("4", "0", "true"));
     assert_eq!(sent[12], receipt.offset_id);
+    // `SubBefore` has: kind, time, region, group, id of the call, message id, retries, keys.
+    // `SubAfter` has: kind, id of the call, message id, duration, success, keys, return type, time, group.
     let (before, after) = (find("SubBefore"), find("SubAfter"));
     assert_eq!((before.len(), after.len()), (8, 9));
     assert_eq!((&*before[3], &before[5]), ("hooked-consumer", &receipt.id));
@@ -248,6 +252,7 @@ async fn traces_with_long_keys_are_divided_among_messages_that_fit() {
     let counted = records.clone();
     let reading = reading(&client, "traces-consumer", "traces")
         .run(move |message: Delivery| {
+            // The byte 2 ends each record of a trace.
             *counted.lock() += message.body().iter().filter(|&&byte| byte == 2).count();
             async {}
         })
@@ -367,6 +372,7 @@ async fn a_group_begins_at_the_configured_position() {
     let queue = client.route("begin").await.unwrap().readable[0].clone();
     let producer = client.producer("begin-producer").build().await.unwrap();
     producer.send(Message::new("begin", "old")).await.unwrap();
+    // Finds a store time that is later than that of the first message.
     let between = loop {
         let receipt = producer.send(Message::new("begin", "gap")).await.unwrap();
         let admin = client.admin();
@@ -434,6 +440,7 @@ async fn a_suspended_consumer_pauses_and_continues() {
             .next()
     };
     // The running pull ends within 200 ms. After that, the time of the last pull does not change.
+    // `last` holds that time, and how often in a row it has stayed the same.
     let last = Mutex::new((None, 0));
     WAIT.until_async("no more pulls", async || {
         tokio::time::sleep(Duration::from_millis(100)).await;

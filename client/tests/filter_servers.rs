@@ -214,7 +214,7 @@ async fn subscribing_with_an_invalid_module_returns_the_reason() {
     send(&client, "broken", 1..5).await;
     let broken = || Filter::wasm("no module");
     let is_refusal = |error: minimq_client::Error| {
-        assert_eq!(error.code(), Some(1), "{error}");
+        assert_eq!(error.code(), Some(response::SYSTEM_ERROR), "{error}");
         assert!(error.to_string().contains("WebAssembly"), "{error}");
     };
     let builder = reading(&client, "filter-consumer", "broken").subscribe("broken", broken());
@@ -277,6 +277,7 @@ async fn finds_a_new_filter_server(broker: Fake) {
         .client_of(broker.client_builder().route_refresh(LONG))
         .await;
     let consumer = consume(&client, "T", Filter::wasm(EVEN), &Seen::default()).await;
+    // One problem for each of the four queues.
     time_until(|| consumer.status().problems.len() == 4).await;
     let new = Fake::start("filters").await;
     broker.add_filter_server(&new);

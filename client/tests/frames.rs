@@ -66,6 +66,7 @@ fn without_encoding(frame: &Bytes) -> Vec<u8> {
         return frame.to_vec();
     };
     let mut rest = [&frame[..at], &frame[at + member.len()..]].concat();
+    // A frame begins with two words, its own length and that of its header. Both become shorter.
     for word in [0, 4] {
         let length = u32::from_be_bytes(rest[word..word + 4].try_into().unwrap());
         let length = length - u32::try_from(member.len()).unwrap();
@@ -209,7 +210,8 @@ async fn the_same_with_json_headers() {
     let sent = fake
         .first("a send", request::SEND_MESSAGE_V2, |_| true)
         .await;
-    // The broker has another name in that recording.
+    // The born timestamp (`g`) and the properties (`i`) differ between runs, and the broker has another name (`n`) in
+    // that recording.
     assert_same(&sent, frame, &["g", "i", "n"]);
     producer.shutdown().await;
 }
@@ -302,6 +304,7 @@ async fn messages_with_and_without_properties() {
             .into_iter()
             .nth(before)
             .unwrap();
+        // `g` is the born timestamp, and `i` the properties.
         assert_same(&sent, frame, &["g", "i"]);
         // Properties may have another order, and the unique key another value.
         let pairs = |command: &Command| {
@@ -330,6 +333,7 @@ async fn a_trace_has_the_fields_of_the_stock_client() {
     let producer = producer.unwrap();
     let message = Message::new("TopicA", "traced body").tag("TagA").key("tk1");
     let receipt = producer.send(message).await.unwrap();
+    // In the short header, `b` is the topic and `i` the properties.
     let trace = fake
         .first("a trace", request::SEND_MESSAGE_V2, |send| {
             send.ext.get("b") == Some("RMQ_SYS_TRACE_TOPIC")

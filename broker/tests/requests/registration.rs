@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use minimq_protocol::Command;
 use minimq_protocol::body::{DataVersion, RegisterBrokerBody, TopicConfig};
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::frame::{self, Check, MAX_FRAME_LEN};
 use minimq_protocol::header::{
     QueryDataVersionRequest, RegisterBrokerRequest, RegisterFilterServerRequest, TAKES_PARTS,
     UnRegisterBrokerRequest,
 };
+use minimq_protocol::{Command, perm};
 use minimq_remoting::{
     Answers, Connection, Responder, Server, ServerConfig, ServerHandle, Service,
 };
@@ -23,12 +23,15 @@ use tokio::net::TcpStream;
 
 use super::support::{Harness, TIMEOUT, new_client, pull_request, send_request};
 
+const READ_WRITE: i32 = perm::READ | perm::WRITE;
+
 /// A fake name server that accepts and records all requests.
 #[derive(Clone, Default)]
 struct NameServer {
     received: Arc<Mutex<Vec<Command>>>,
     forgets: Arc<AtomicBool>,
     hangs: Arc<AtomicBool>,
+    /// Whether it accepts a registration with only the changed topics.
     takes_parts: Arc<AtomicBool>,
     holds_registrations: Arc<AtomicBool>,
     held: Arc<Mutex<Vec<(Responder, Command)>>>,
@@ -94,7 +97,7 @@ impl NameServer {
             .collect()
     }
 
-    /// Removes the last request that is more than a question for the other brokers.
+    /// Discards all `GET_BROKER_CLUSTER_INFO` requests, and takes the last of the others.
     fn take_last_change(&self) -> Command {
         let mut received = self.received.lock().unwrap();
         received.retain(|request| request.code != request::GET_BROKER_CLUSTER_INFO);
@@ -151,7 +154,7 @@ async fn the_unregistration_waits_for_the_answer_to_the_last_registration() {
     let (responder, answer) =
         until_async("a registration", async || server.held.lock().unwrap().pop()).await;
 
-    // The broker's patience does not run out, because the clock stands still while this task keeps yielding.
+    // The broker's wait for the answer cannot time out, because the clock stands still while this task keeps yielding.
     tokio::time::pause();
     let slow_name_server = async {
         for _ in 0..1000 {
@@ -210,7 +213,10 @@ async fn name_servers_are_notified_of_start_changes_and_stop() {
             header.body_crc32,
             minimq_protocol::crc::body_crc(&first.body)
         );
-        assert_eq!(server.permission("TBW102"), Some(7));
+        assert_eq!(
+            server.permission("TBW102"),
+            Some(READ_WRITE | perm::INHERIT)
+        );
         assert!(server.filter_servers().is_empty());
     }
 
@@ -224,7 +230,7 @@ async fn name_servers_are_notified_of_start_changes_and_stop() {
     assert_eq!(broker.call(heartbeat).await.code, 0);
     for server in &servers {
         for topic in ["NEW", "BY_SEND", "%RETRY%G"] {
-            assert_eq!(server.permission(topic), Some(6), "{topic}");
+            assert_eq!(server.permission(topic), Some(READ_WRITE), "{topic}");
         }
     }
     // The broker registers again soon after a filter server has started or stopped.
@@ -255,10 +261,10 @@ async fn name_servers_are_notified_of_start_changes_and_stop() {
     until_async("the permission", async || {
         servers
             .iter()
-            .all(|server| server.permission("NEW") == Some(4))
+            .all(|server| server.permission("NEW") == Some(perm::READ))
     })
     .await;
-    assert_eq!(broker.broker.topics.get("NEW").unwrap().perm, 6);
+    assert_eq!(broker.broker.topics.get("NEW").unwrap().perm, READ_WRITE);
 
     let addr = broker.addr.clone();
     broker.stop().await;
@@ -338,7 +344,11 @@ async fn a_name_server_that_hangs_delays_no_first_message_and_no_first_heartbeat
         }
     }
     assert_eq!(answers, [(2, 0), (1, 0)]);
-    assert_eq!(up.permission("FIRST"), Some(6), "told before the answer");
+    assert_eq!(
+        up.permission("FIRST"),
+        Some(READ_WRITE),
+        "told before the answer"
+    );
 
     let heartbeat = r#"{"clientID":"c","consumerDataSet":[{"groupName":"G"}]}"#;
     let heartbeat = Command::request(request::HEART_BEAT).with_body(heartbeat);
@@ -348,7 +358,7 @@ async fn a_name_server_that_hangs_delays_no_first_message_and_no_first_heartbeat
     ] {
         // The registration at the name server that hangs would take ten minutes.
         assert_eq!(broker.call(request).await.code, 0);
-        assert_eq!(up.permission(topic), Some(6));
+        assert_eq!(up.permission(topic), Some(READ_WRITE));
     }
     broker.stop().await;
     for handle in handles {
@@ -376,7 +386,7 @@ async fn only_the_new_topic_is_sent_to_a_name_server_that_accepts_it() {
     broker.send("BY_SEND", &[], "x").await;
     assert_eq!(servers.each_ref().map(count), [1, all + 2]);
     for server in &servers {
-        assert_eq!(server.permission("BY_SEND"), Some(6));
+        assert_eq!(server.permission("BY_SEND"), Some(READ_WRITE));
         let version = server
             .registered()
             .topic_config_serialize_wrapper
@@ -486,7 +496,10 @@ async fn the_vip_port_serves_everything_but_pulls() {
     let answer = call(pull_request("G", "T", 0, ("TAG", "*"))).await;
     assert_eq!(
         (answer.code, answer.remark()),
-        (3, " request type 11 not supported")
+        (
+            response::REQUEST_CODE_NOT_SUPPORTED,
+            " request type 11 not supported"
+        )
     );
     broker.stop().await;
 }

@@ -51,7 +51,7 @@ async fn master_and_slave_report_the_progress_of_the_copy() {
     );
     assert_eq!((told.in_sync_slave_nums, copy.in_sync), (1, true));
 
-    // The slave notes the time after it has sent its word.
+    // The slave sets this timestamp only after it has sent its offset, so the master may have the offset earlier.
     until_async("the time of that word", async || {
         let copy = status(&slave).await.ha_client_runtime_info;
         copy.last_write_timestamp > 0
@@ -139,7 +139,8 @@ async fn a_slave_that_is_behind_its_living_master_is_not_ready() {
     master.send("T", &[], &body).await;
     says("has not reached the end of the log").await;
 
-    // Without a master it is ready, or one that is started after it would never be.
+    // A slave that cannot reach its master counts as ready. Otherwise a master that is started only once its slave is
+    // ready would never start.
     relay.abort();
     until_async("it waits for its master", async || readiness().is_ok()).await;
     assert!(Monitored::trouble(&*slave.broker).is_some());
@@ -154,6 +155,7 @@ async fn a_master_tells_what_a_slave_lacks() {
     let mut silent = TcpStream::connect(&master.broker.identity.ha_address)
         .await
         .unwrap();
+    // It poses as a slave with an empty log, and acknowledges nothing.
     silent.write_i64(0).await.unwrap();
     until_async("the slave", async || {
         !status(&master).await.ha_connection_info.is_empty()
@@ -173,7 +175,7 @@ async fn a_master_whose_port_for_slaves_is_taken_serves_clients_and_reports_it()
         ("ASYNC_MASTER", response::SUCCESS),
         ("SYNC_MASTER", response::SLAVE_NOT_AVAILABLE),
     ] {
-        // Ports for VIP clients, clients and slaves.
+        // The port for slaves is always `listenPort` + 1.
         let port = ports::for_broker();
         let _other = TcpListener::bind(("127.0.0.1", port + 1)).await.unwrap();
         let (role, listen) = (format!("brokerRole={role}"), format!("listenPort={port}"));
@@ -192,6 +194,8 @@ async fn a_master_whose_port_for_slaves_is_taken_serves_clients_and_reports_it()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn brokers_on_neighbouring_ports_start_in_any_order() {
+    // A broker also listens at `listenPort` - 2 (VIP) and + 1 (slaves). So the upper broker needs the lower one's port
+    // for slaves, and gets it.
     let port = ports::free(5) + 2;
     let (lower, upper) = (
         format!("listenPort={port}"),

@@ -31,7 +31,7 @@ pub(crate) struct NameServer {
     pub(crate) figures: Arc<Mutex<KvTable>>,
     /// The tables that it reports, by request code.
     pub(crate) tables: Arc<Mutex<BTreeMap<i32, &'static str>>>,
-    /// While this is open, the test answers the questions for the range of the log.
+    /// While this channel is open, requests for the range of the log go to the test, which answers them.
     questions: Option<UnboundedSender<Responder>>,
 }
 
@@ -91,6 +91,9 @@ impl NameServer {
     }
 }
 
+/// A mini-MQ slave's first offset, which asks for a greeting. It sends its real offset if none comes.
+const ASKS_FOR_GREETING: i64 = -1;
+
 pub(crate) const SLAVE: [&str; 2] = ["brokerRole=SLAVE", "brokerId=1"];
 /// Small log files, so that a few messages fill several of them.
 pub(crate) const FILES: &str = "mappedFileSizeCommitLog=65536";
@@ -99,8 +102,8 @@ pub(crate) fn end(broker: &Harness) -> i64 {
     broker.broker.store.log().max_offset().get()
 }
 
-/// Also waits for the records that the master's journal would write at its next tick, so that the log keeps its length
-/// afterwards.
+/// Waits until the slave has the master's whole log, and asserts that the bytes are equal. Also waits for the records
+/// that the master's journal would write at its next tick, so that the log keeps its length afterwards.
 pub(crate) async fn has_all(slave: &Harness, master: &Harness) {
     until_async("the slave has all", async || {
         // The slave is read first, because it may ask for a snapshot when it connects.
@@ -297,7 +300,11 @@ async fn a_slave_of_a_java_master_deletes_a_deleted_topic_and_keeps_open_transac
     })
     .await;
     let (mut stream, _) = port.accept().await.unwrap();
-    assert_eq!(stream.read_i64().await.unwrap(), -1, "not decided yet");
+    assert_eq!(
+        stream.read_i64().await.unwrap(),
+        ASKS_FOR_GREETING,
+        "not decided yet"
+    );
     let from = stream.read_i64().await.unwrap();
     let block = &log[from as usize..];
     stream.write_i64(from).await.unwrap();
@@ -335,7 +342,7 @@ async fn a_slave_copies_log_and_tables_of_a_java_master_and_begins_a_journal_as_
     };
     let (server, name_server) = java.start();
     let port = java.become_master(&server, &log).await;
-    let is_empty = |question: Responder| {
+    let answer_that_log_is_empty = |question: Responder| {
         let answer = Command::response(question.request(), 0);
         question.respond(answer.with_body(range(-1, 0).to_wire()));
     };
@@ -362,10 +369,15 @@ async fn a_slave_copies_log_and_tables_of_a_java_master_and_begins_a_journal_as_
     ];
     let slave = Harness::start(&settings).await;
     let (mut stream, _) = port.accept().await.unwrap();
-    assert_eq!(stream.read_i64().await.unwrap(), -1, "not decided yet");
-    is_empty(asked.recv().await.unwrap());
+    assert_eq!(
+        stream.read_i64().await.unwrap(),
+        ASKS_FOR_GREETING,
+        "not decided yet"
+    );
+    answer_that_log_is_empty(asked.recv().await.unwrap());
     assert_eq!(stream.read_i64().await.unwrap(), 0, "it has nothing");
-    // The slave asks again before it copies the tables. The first messages overtake the answer.
+    // The slave asks again before it copies the tables. The answer is held back until the slave has the messages, and
+    // is outdated then. The slave must not conclude that the master has lost its log.
     let overtaken = asked.recv().await.unwrap();
     drop(asked);
     // Sent in pieces of various lengths, as a network may deliver it.
@@ -381,7 +393,7 @@ async fn a_slave_copies_log_and_tables_of_a_java_master_and_begins_a_journal_as_
         reported = now;
     }
     assert!(bytes(&slave) == log, "the copy differs");
-    is_empty(overtaken);
+    answer_that_log_is_empty(overtaken);
     let offset = |broker: &Harness| broker.broker.offsets.get("G", "Polled", 0);
     until_async("the tables", async || offset(&slave) == Some(50)).await;
     let alarm = format!("{}: its log ends at 0", server.local_addr());

@@ -1,7 +1,7 @@
-//! Request-reply: 324, 325 and 326.
+//! Request-reply: the broker pushes a reply to the client that has asked, and stores it.
 
 use minimq_protocol::Command;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{ReplyMessageRequest, SendMessageResponse};
 use minimq_protocol::properties::Properties;
 use minimq_testkit::wait::until_async;
@@ -62,7 +62,7 @@ async fn a_reply_that_reaches_no_client_is_refused_and_still_stored() {
     let answer = broker
         .call(reply(request::SEND_REPLY_MESSAGE_V2, "nobody"))
         .await;
-    assert_eq!(answer.code, 1);
+    assert_eq!(answer.code, response::SYSTEM_ERROR);
     assert_eq!(
         answer.remark(),
         "push reply message fail, channel of <nobody> not found."
@@ -81,13 +81,13 @@ async fn a_reply_that_reaches_no_client_is_refused_and_still_stored() {
         "reply message properties[REPLY_TO_CLIENT] is null"
     );
     broker.register_producer("PG", "asker@1").await;
-    *broker.received.answer.lock().unwrap() = 1;
+    *broker.received.answer.lock().unwrap() = response::SYSTEM_ERROR;
     let answer = broker
         .call(reply(request::SEND_REPLY_MESSAGE, "asker@1"))
         .await;
     assert_eq!(
         (answer.code, answer.remark()),
-        (1, "push reply message to asker@1fail.")
+        (response::SYSTEM_ERROR, "push reply message to asker@1fail.")
     );
     until_async("all to be stored", async || {
         broker

@@ -23,6 +23,7 @@ async fn filled() -> Harness {
     broker
 }
 
+/// Moves group G in a queue of T to `offset`, or to `time_ms` if `offset` is -1. A `queue_id` of -1 means all queues.
 fn reset(time_ms: i64, queue_id: i32, offset: i64) -> Command {
     Command::request(request::INVOKE_BROKER_TO_RESET_OFFSET)
         .with_ext("topic", "T")
@@ -135,7 +136,7 @@ async fn a_topic_keeps_a_queue_until_every_group_has_consumed_it() {
             .len(),
         2
     );
-    // What is in flight may have to come again.
+    // Messages in flight are not consumed yet, because they may have to be delivered again.
     assert_eq!(receive(&broker).await.len(), 6);
     refused(&broker, fewer(), "G has not consumed").await;
     done(&broker, reset(0, 1, 3)).await;

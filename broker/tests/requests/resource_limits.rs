@@ -48,6 +48,7 @@ fn tags(count: usize) -> String {
     (0..count).map(|number| format!("t{number}||")).collect()
 }
 
+/// Asserts that the request is refused with a short remark that contains `words`.
 pub(super) async fn refused(broker: &Harness, request: Command, words: &str) {
     let code = request.code;
     let answer = broker.call(request).await;
@@ -120,6 +121,7 @@ async fn at_the_limit_of_locks_those_that_exist_are_renewed() {
             .unwrap()
             .lock_ok_mq_set
     };
+    // Queues that the broker does not have get only a hundredth of the limit, rounded up.
     assert_eq!(granted(&broker, queues("Missing", 0..8)).await.len(), 1);
     assert_eq!(granted(&broker, queues("T", 0..8)).await, queues("T", 0..3));
     broker = broker.restart().await;
@@ -164,11 +166,13 @@ async fn registered_filters_are_limited_and_further_ones_still_work() {
             .register_consumer("G", &format!("T{topic}"), ("SQL92", &text), 1)
             .await;
     }
+    // Registered filters may take 128 MiB, and each counts 32 times the length of its text.
     assert_eq!(broker.broker.registered_filters.len(), 64);
     broker.send("T69", &[("a", "1")], "x").await;
     broker.send("T69", &[("a", "2")], "y").await;
     broker.broker.settle().await;
     let mut pull = pull_request("G", "T69", 0, ("SQL92", ""));
+    // Without the flag `SUBSCRIPTION`, the pull uses the subscription of the group's heartbeat.
     pull.ext.set("sysFlag", "0");
     assert_eq!(records(&broker.call(pull).await).len(), 1);
     broker.stop().await;

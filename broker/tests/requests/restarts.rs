@@ -67,6 +67,7 @@ async fn a_lock_of_a_lone_broker_ages_while_the_broker_is_stopped() {
     let at_second = |second: i64| time.manual.set_ms(time.start + second * 1000);
     let broker = time.broker(&[]).await;
     broker.create_topic("T", 1).await;
+    // A lock lasts 60 s from its last renewal.
     assert!(gets_lock(&broker, "holder").await);
     at_second(50);
     assert!(gets_lock(&broker, "holder").await);

@@ -7,6 +7,7 @@ use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{ConsumerSendMsgBackRequest, LAST_ERROR, TRANSACTION_COMMIT};
 use minimq_protocol::message::MessageView;
+use minimq_protocol::properties::MAX_PROPERTIES_LEN;
 use minimq_testkit::wait::until_async;
 
 use super::support::{Harness, pull_request, records, send_request};
@@ -87,7 +88,7 @@ async fn readable(broker: &Harness, topic: &str) -> BTreeSet<Vec<u8>> {
     bodies
 }
 
-async fn all_come_again(broker: &Harness) {
+async fn until_all_are_retried(broker: &Harness) {
     until_async("every message given back", async || {
         readable(broker, RETRY).await.len() == MESSAGES
     })
@@ -102,8 +103,8 @@ async fn a_group_with_more_retry_queues_reads_them_all() {
     let retry = broker.broker.topics.get(RETRY).unwrap();
     assert_eq!((retry.read_queue_nums, retry.write_queue_nums), (4, 4));
     give_back(&broker).await;
-    all_come_again(&broker).await;
-    // With fewer nothing is taken from the topic: messages may wait there.
+    until_all_are_retried(&broker).await;
+    // Fewer retry queues in the group remove none from the topic, because messages may wait there.
     done(&broker, retry_queues(1)).await;
     assert_eq!(broker.broker.topics.get(RETRY).unwrap().read_queue_nums, 4);
     broker.stop().await;
@@ -114,9 +115,9 @@ async fn messages_sent_back_are_retried_after_the_retry_topic_lost_queues() {
     let broker = with_messages().await;
     done(&broker, retry_queues(8)).await;
     give_back(&broker).await;
-    // Before they are due.
+    // The topic loses its queues before the retries are due.
     done(&broker, queues(RETRY, 1, 1)).await;
-    all_come_again(&broker).await;
+    until_all_are_retried(&broker).await;
     broker.stop().await;
 }
 
@@ -125,10 +126,10 @@ async fn messages_sent_back_go_to_queues_that_consumers_read() {
     let broker = with_messages().await;
     done(&broker, queues(RETRY, 2, 8)).await;
     give_back(&broker).await;
-    all_come_again(&broker).await;
-    // Those that wait keep their queues.
+    until_all_are_retried(&broker).await;
+    // A queue with unconsumed messages cannot be removed.
     let answer = broker.call(queues(RETRY, 0, 8)).await;
-    assert_eq!(answer.code, 1);
+    assert_eq!(answer.code, response::SYSTEM_ERROR);
     for part in [
         "messages that G has not consumed wait in queue 0",
         "lower writeQueueNums first",
@@ -170,9 +171,9 @@ async fn delayed_messages_and_messages_without_a_queue_go_to_queues_that_consume
     broker.stop().await;
 }
 
-/// Sends a message whose properties leave so many bytes of their limit. Returns the value of its property `p`.
+/// Sends a message whose stored properties are `spare` bytes below their limit. Returns the value of its property `p`.
 async fn send_long(broker: &Harness, spare: usize) -> String {
-    let long = "k".repeat(32_767 - "p=,CLUSTER=C1".len() - spare);
+    let long = "k".repeat(MAX_PROPERTIES_LEN - "p=,CLUSTER=C1".len() - spare);
     broker.send("T", &[("p", &long)], "long").await;
     broker.broker.settle().await;
     long
@@ -235,7 +236,7 @@ async fn a_consumers_own_copy_without_room_becomes_a_dead_letter() {
         assert_eq!(letter.properties().get("p"), Some(&*long));
         assert_eq!(letter.properties().get("RETRY_TOPIC"), Some("T"));
     }
-    let too_long = send_request(RETRY, &[("p", &"k".repeat(32_767))], "long");
+    let too_long = send_request(RETRY, &[("p", &"k".repeat(MAX_PROPERTIES_LEN))], "long");
     assert_eq!(broker.call(too_long).await.code, response::MESSAGE_ILLEGAL);
     broker.stop().await;
 }

@@ -1,4 +1,4 @@
-//! A withdrawn right ends what waits.
+//! When an account loses a right, the broker ends the waiting requests and the memberships that need it.
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request::*;
@@ -29,6 +29,7 @@ async fn held_pulls_and_receives_are_refused_and_the_member_leaves_its_group() {
         bob.join_consumers(BOBS).await;
         broker.register_consumer("G", BOBS, ("TAG", "*"), 1).await;
         let mut pull = pull_request("G", BOBS, 0, ("TAG", "*"));
+        // The flags `SUBSCRIPTION` and `SUSPEND`.
         pull.ext.set("sysFlag", "6");
         pull.ext.set("suspendTimeoutMillis", "600000");
         let withdrawal = async {

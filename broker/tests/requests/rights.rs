@@ -7,6 +7,7 @@ use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::body::{HeartbeatData, LockBatchBody, MessageQueue, ProducerData};
 use minimq_protocol::code::request::*;
 use minimq_protocol::header::{PullMessageResponse, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK};
+use minimq_protocol::properties::MAX_PROPERTIES_LEN;
 use minimq_protocol::{Command, name};
 use minimq_remoting::{Client, ClientConfig, Credentials};
 use minimq_testkit::wait::until_async;
@@ -18,7 +19,7 @@ use super::support::{
 };
 use super::transactions::{Half, end};
 
-/// Ann may do everything except to use Bob's topic. The names of the two topics have one hash.
+/// Ann may use every topic but Bob's.
 pub(super) const ACCOUNTS: &str = "accounts:
 - {accessKey: the-admin, secretKey: the-secret, admin: true}
 - {accessKey: account-ann, secretKey: the-secret, defaultTopicPerm: PUB|SUB, defaultGroupPerm: SUB, \
@@ -26,6 +27,7 @@ pub(super) const ACCOUNTS: &str = "accounts:
 - {accessKey: account-bob, secretKey: the-secret, topicPerms: [BB=PUB|SUB], groupPerms: [G=SUB]}
 - {accessKey: no-rights, secretKey: the-secret}
 ";
+/// `Aa` and `BB` collide in Java's `hashCode`, so a search by key in Ann's topic also finds Bob's messages.
 const ANNS: &str = "Aa";
 pub(super) const BOBS: &str = "BB";
 pub(super) const HALF: [(&str, &str); 3] =
@@ -100,7 +102,7 @@ impl User {
     }
 }
 
-/// A broker whose own client is an admin, Ann, and Bob.
+/// Returns a broker whose own client is an admin, and the connections of Ann and Bob.
 pub(super) async fn start(settings: &[&str]) -> (Harness, User, User) {
     let folder = TemporaryFolder::new().unwrap();
     std::fs::create_dir(folder.path().join("conf")).unwrap();
@@ -139,6 +141,7 @@ pub(super) fn by_key(topic: &str) -> Command {
     .with_ext("endTimestamp", &i64::MAX.to_string())
 }
 
+/// The level "-1" makes the message a dead letter at once.
 fn send_back(at: i64, level: &str) -> Command {
     with(
         CONSUMER_SEND_MSG_BACK,
@@ -174,8 +177,10 @@ async fn an_account_without_rights_gets_nothing_from_any_code() {
     broker.register_producer("PG", "client").await;
     broker.register_consumer("G", "T", ("TAG", "*"), 1).await;
     bob.ok(locking(LOCK_BATCH_MQ, "G", BOBS)).await;
-    // A test in that file shows that these are all other codes that the broker serves.
-    let others = super::valid_fields::right(&broker).await.into_iter();
+    // A test in `valid_fields` shows that these and `END_TRANSACTION` are all the codes that the broker serves.
+    let others = super::valid_fields::valid_requests(&broker)
+        .await
+        .into_iter();
     let rollback = end(&bob.send(BOBS, &HALF).await, "PG", TRANSACTION_ROLLBACK);
     for request in [rollback]
         .into_iter()
@@ -201,7 +206,7 @@ async fn an_account_without_rights_gets_nothing_from_any_code() {
         } else {
             stranger.is_refused(request.clone(), "AclException").await;
         }
-        // So the later requests have something to show.
+        // The admin repeats the request, so that the later ones have something to show.
         broker.call(request).await;
     }
     broker.stop().await;
@@ -291,6 +296,7 @@ async fn retries_and_dead_letters_belong_to_their_first_topic_and_none_is_skippe
         let of_retry_queue = [
             ("consumerGroup", "G"),
             ("topic", ANNS),
+            // The id under which a receiving consumer sees queue 0 of its retry topic.
             ("queueId", "1000000"),
             ("offset", "1"),
             ("extraInfo", "any"),
@@ -338,6 +344,7 @@ async fn a_record_inside_a_body_is_no_message() {
         queue_offset: bobs.queue_offset,
         physical: broker.broker.store.log().max_offset().get() + BODY_AT,
     };
+    // Ann sends a body that is a forged record: a half message of her topic, with the queue offset of Bob's.
     let mut fields = model.fields();
     fields.queue_offset = inner.queue_offset;
     fields.physical_offset = inner.physical;
@@ -459,7 +466,7 @@ async fn a_reply_goes_to_the_newest_connection_of_its_client_and_account() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_letter_without_room_for_its_topic_is_only_for_admins() {
     let (broker, ann, bob) = start(&[]).await;
-    let mut long = "k".repeat(32_767);
+    let mut long = "k".repeat(MAX_PROPERTIES_LEN);
     let sent = loop {
         let answer = bob
             .call(send_request(BOBS, &[("p", &long)], "private"))

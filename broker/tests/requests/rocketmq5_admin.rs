@@ -97,13 +97,13 @@ async fn the_pull_progress_of_a_group_is_returned_while_it_has_members() {
         (queue.consumer_offset, queue.pull_offset)
     };
     assert_eq!(progress().await, (2, 5));
-    // Nobody has pulled messages that nobody consumed once the only member is gone.
+    // Without members, the pull offset falls back to the committed offset.
     broker.client.close_all();
     until_async("the member is gone", async || progress().await == (2, 2)).await;
     broker.stop().await;
 }
 
-/// Request 17 as a tool of 4.x sends it.
+/// Creates a topic as a tool of 4.x does, without attributes.
 fn plain_topic(topic: &str) -> Command {
     let fields = [
         ("topic", topic),
@@ -133,7 +133,7 @@ async fn json_of(broker: &Harness, request: Command) -> Value {
     serde_json::from_slice(&answer.body).unwrap()
 }
 
-/// The attributes of a topic, which 21 and 351 must agree on.
+/// The attributes of a topic. Asserts that the request for one topic and that for all agree.
 async fn attributes(broker: &Harness, topic: &str) -> Value {
     let one = json_of(
         broker,
@@ -145,7 +145,7 @@ async fn attributes(broker: &Harness, topic: &str) -> Value {
     one["attributes"].clone()
 }
 
-/// The settings of a group, which 201 and 352 must agree on.
+/// The settings of a group. Asserts that the request for one group and that for all agree.
 async fn group(broker: &Harness, name: &str) -> Value {
     let one = json_of(
         broker,
@@ -379,7 +379,8 @@ async fn attributes_and_group_settings_survive_a_crash_a_failover_and_an_edited_
     assert_eq!(elect(&slave, false).await.code, 0);
     has_both(&slave).await;
 
-    // An edited file replaces its table, and the next start reads the snapshot of that.
+    // An edited file replaces its table, without the attributes that the broker cannot honour. The next start reads the
+    // snapshot of that table.
     let edited = slave.restart_after(|config| {
         for (file, mark, more) in [
             (

@@ -1,13 +1,15 @@
 //! What a send stores, and how it is answered.
 
-use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::properties::name as property;
+use minimq_protocol::{Command, perm};
 use minimq_testkit::wait::until_async;
 use tokio::io::AsyncWriteExt;
 
 use super::support::Harness;
 use super::support::wire::*;
+
+const READ_WRITE: i32 = perm::READ | perm::WRITE;
 
 /// Delay levels above the highest count as the highest. 0 and negative levels mean no delay. A level that is not a
 /// number is refused.
@@ -18,6 +20,7 @@ async fn delay_levels_out_of_range_do_not_lose_messages() {
     ok(&wire
         .send(&Send::new("T", 0, b"late").with("DELAY\u{1}19\u{2}"))
         .await);
+    // The highest level is 18, and its messages wait in queue 17.
     broker.until_readable("SCHEDULE_TOPIC_XXXX", 17, 1).await;
     let stored = wire.pull(&Pull::new("SCHEDULE_TOPIC_XXXX", 17, 0)).await;
     let properties = stored.messages[0].properties();
@@ -115,12 +118,12 @@ async fn batched_messages_keep_their_own_properties() {
 async fn a_topic_loses_its_write_queues_before_its_read_queues() {
     let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
-    ok(&wire.create_topic("S", 8, 8, 6).await);
+    ok(&wire.create_topic("S", 8, 8, READ_WRITE).await);
     for queue in 0..8 {
         ok(&wire.send(&Send::new("S", queue, b"m")).await);
         broker.until_readable("S", queue, 1).await;
     }
-    ok(&wire.create_topic("S", 8, 4, 6).await);
+    ok(&wire.create_topic("S", 8, 4, READ_WRITE).await);
     assert_eq!(wire.pull(&Pull::new("S", 6, 0)).await.messages.len(), 1);
     ok(&wire.send(&Send::new("S", 6, b"m")).await);
     for _ in 0..64 {
@@ -128,7 +131,7 @@ async fn a_topic_loses_its_write_queues_before_its_read_queues() {
         ok(&answer);
         assert!((0..4).contains(&number(&answer, "queueId")));
     }
-    ok(&wire.create_topic("S", 4, 4, 6).await);
+    ok(&wire.create_topic("S", 4, 4, READ_WRITE).await);
     let refused = wire.send(&Send::new("S", 6, b"m")).await;
     has_code(&refused, response::SYSTEM_ERROR);
     let pulled = wire.pull(&Pull::new("S", 6, 0)).await;
@@ -163,12 +166,12 @@ async fn the_size_limit_is_that_of_the_body() {
 async fn topic_names_are_checked_alike_when_created_and_sent_to() {
     let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
-    ok(&wire.create_topic(&"a".repeat(127), 4, 4, 6).await);
+    ok(&wire.create_topic(&"a".repeat(127), 4, 4, READ_WRITE).await);
     ok(&wire.send(&Send::new(&"a".repeat(127), 0, b"m")).await);
     ok(&wire.send(&Send::new(&"b".repeat(127), 0, b"m")).await);
     let long = "a".repeat(128);
     for bad in [long.as_str(), "a.b", "bad topic!", "тема", " ", ""] {
-        let created = wire.create_topic(bad, 4, 4, 6).await;
+        let created = wire.create_topic(bad, 4, 4, READ_WRITE).await;
         has_code(&created, response::SYSTEM_ERROR);
         let sent = wire.send(&Send::new(bad, 0, b"m")).await;
         has_code(&sent, response::SYSTEM_ERROR);
@@ -180,8 +183,8 @@ async fn topic_names_are_checked_alike_when_created_and_sent_to() {
 async fn sends_to_several_topics_in_one_write_do_not_share_checks() {
     let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
-    ok(&wire.create_topic("wide", 4, 4, 6).await);
-    ok(&wire.create_topic("narrow", 1, 1, 6).await);
+    ok(&wire.create_topic("wide", 4, 4, READ_WRITE).await);
+    ok(&wire.create_topic("narrow", 1, 1, READ_WRITE).await);
     let (refused, forbidden) = (response::SYSTEM_ERROR, response::NO_PERMISSION);
     let sends = [
         ("wide", 3, response::SUCCESS),
@@ -245,7 +248,7 @@ async fn one_way_sends_are_stored_without_an_answer() {
 async fn a_message_is_dispatched_when_its_sender_disconnects_before_the_answer() {
     let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
-    ok(&wire.create_topic("T", 1, 1, 6).await);
+    ok(&wire.create_topic("T", 1, 1, READ_WRITE).await);
     for _ in 0..100 {
         let mut gone = broker.connect().await;
         // Closing a socket with unread answers resets the connection.
@@ -254,7 +257,11 @@ async fn a_message_is_dispatched_when_its_sender_disconnects_before_the_answer()
         drop(gone);
     }
     // Connections are accepted in order: after this answer, none of the others still waits for that.
-    ok(&broker.connect().await.create_topic("Last", 1, 1, 6).await);
+    ok(&broker
+        .connect()
+        .await
+        .create_topic("Last", 1, 1, READ_WRITE)
+        .await);
     let state = &broker.broker;
     until_async("all connections are gone", async || {
         broker.connections() == 1 && state.store.dispatch_behind_bytes() == 0

@@ -15,7 +15,7 @@ use super::journal::{done, newest, send_back};
 use super::receiving::{ack, pop};
 use super::support::{Harness, TIMEOUT};
 
-/// Keeps every message, until it hangs.
+/// Gives every message the verdict "keep". While `hangs` is set, it holds the requests without an answer.
 #[derive(Default)]
 struct FilterServer {
     hangs: AtomicBool,
@@ -40,7 +40,7 @@ fn deploy(name: &str) -> Command {
     request.with_ext("version", "1").with_body("module")
 }
 
-/// A broker with one turn, a message in T, and a filter for group G.
+/// A broker that runs one administration request at a time, with a message in T and a filter for group G.
 async fn with_filter() -> (Harness, Arc<FilterServer>, Client) {
     let broker = Harness::start(&["brokerName=broker-a", "adminConcurrency=1"]).await;
     let server = Arc::new(FilterServer::default());

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use minimq_common::temporary::TemporaryFolder;
-use minimq_protocol::code::response;
+use minimq_protocol::code::{request, response};
 use minimq_store::{Appended, PhysicalOffset};
 use minimq_testkit::wait::until_async;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -19,7 +19,7 @@ pub(crate) fn recorded(file: &str) -> Vec<u8> {
     std::fs::read(Path::new(folder).join(file)).unwrap()
 }
 
-/// The blocks that a master sent, without heartbeats.
+/// The blocks that a master sent, without heartbeats. A block has a head of a log offset (8 bytes) and a length (4).
 pub(crate) fn blocks_in(mut sent: &[u8]) -> Vec<(i64, Vec<u8>)> {
     let mut blocks = Vec::new();
     while let Some((head, behind)) = sent.split_first_chunk::<12>() {
@@ -47,11 +47,11 @@ impl Slave {
     /// Connects and requests the log from this offset on.
     async fn begin(broker: &Harness, end: i64) -> Self {
         let mut slave = Self::connect(broker).await;
-        slave.has(end).await;
+        slave.acknowledge(end).await;
         slave
     }
 
-    async fn has(&mut self, end: i64) {
+    async fn acknowledge(&mut self, end: i64) {
         self.0.write_all(&end.to_be_bytes()).await.unwrap();
     }
 
@@ -72,12 +72,12 @@ impl Slave {
     async fn follow(&mut self, end: i64) -> (i64, Vec<u8>) {
         let (begin, mut log) = self.block().await.unwrap();
         while begin + (log.len() as i64) < end {
-            self.has(begin + log.len() as i64).await;
+            self.acknowledge(begin + log.len() as i64).await;
             let (at, bytes) = self.block().await.unwrap();
             assert_eq!(at, begin + log.len() as i64);
             log.extend(bytes);
         }
-        self.has(end).await;
+        self.acknowledge(end).await;
         (begin, log)
     }
 }
@@ -91,7 +91,7 @@ async fn a_java_slave_gets_the_data_that_a_java_master_sent() {
     let mut first = blocks[0].1.clone();
     first.resize(8192, 0);
     std::fs::write(files.join("00000000000000000000"), first).unwrap();
-    // A slave feeds as a master does, and adds no journal to the recorded log.
+    // The "master" runs as a slave, which serves its log in the same way but adds no journal to the recorded one.
     let settings = [
         "mappedFileSizeCommitLog=8192",
         "haSendHeartbeatInterval=20",
@@ -102,7 +102,7 @@ async fn a_java_slave_gets_the_data_that_a_java_master_sent() {
     let log_store = master.broker.store.log_store();
 
     let said = recorded("conn1.slave-to-master.bin");
-    let (begin, reports) = said.split_at(8);
+    let (begin, reports) = said.split_at(size_of::<i64>());
     let mut slave = Slave::connect(&master).await;
     slave.0.write_all(begin).await.unwrap();
     for (at, bytes) in &blocks {
@@ -233,7 +233,7 @@ async fn a_synchronous_master_answers_when_the_fastest_slave_has_the_message() {
         .await;
         assert_eq!(call("it says nothing").await, response::FLUSH_SLAVE_TIMEOUT);
         // A slave that acknowledges data which it was not sent is disconnected.
-        slow.has(1 << 40).await;
+        slow.acknowledge(1 << 40).await;
         while slow.block().await.is_some() {}
 
         let quick = Slave::begin(&master, 0).await;
@@ -243,7 +243,7 @@ async fn a_synchronous_master_answers_when_the_fastest_slave_has_the_message() {
             while let Some((at, bytes)) = quick.block().await {
                 assert_eq!(at, end);
                 end += bytes.len() as i64;
-                quick.has(end).await;
+                quick.acknowledge(end).await;
             }
             end
         });
@@ -254,7 +254,8 @@ async fn a_synchronous_master_answers_when_the_fastest_slave_has_the_message() {
         })
         .await;
         // With a long time limit, so that a busy machine does not matter.
-        let set = minimq_protocol::Command::request(25).with_body("slaveTimeout=20000");
+        let set = minimq_protocol::Command::request(request::UPDATE_BROKER_CONFIG)
+            .with_body("slaveTimeout=20000");
         assert_eq!(master.call(set).await.code, 0);
         for _ in 0..20 {
             assert_eq!(call("one has it").await, response::SUCCESS);
@@ -300,7 +301,7 @@ async fn a_master_that_stops_answers_the_sends_that_wait_for_a_slave() {
         idle.readable().await.unwrap();
         tokio::time::sleep(Duration::from_millis(200)).await;
         match what {
-            "acknowledges" => slave.has(got).await,
+            "acknowledges" => slave.acknowledge(got).await,
             "leaves" => slave.0.shutdown().await.unwrap(),
             _ => {}
         }
@@ -328,10 +329,11 @@ async fn a_slave_that_is_far_behind_or_silent_does_not_count() {
     .await;
     let large = send_request("T", &[], &"x".repeat(6000));
     assert_eq!(master.call(large).await.code, response::SLAVE_NOT_AVAILABLE);
-    // The new limit counts from the slave's next word.
-    let set = minimq_protocol::Command::request(25).with_body("haHousekeepingInterval=300");
+    // The new limit counts from the slave's next acknowledgement.
+    let set = minimq_protocol::Command::request(request::UPDATE_BROKER_CONFIG)
+        .with_body("haHousekeepingInterval=300");
     assert_eq!(master.call(set).await.code, 0);
-    slave.has(0).await;
+    slave.acknowledge(0).await;
     until_async("the end of its silence", async || {
         master.broker.slaves.connected().is_empty()
     })

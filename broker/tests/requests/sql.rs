@@ -30,18 +30,18 @@ async fn expect(broker: &Harness, expressions: &[&str], code: i32) {
     }
 }
 
-async fn matching(broker: &Harness, expressions: &[&str]) {
+async fn assert_matching(broker: &Harness, expressions: &[&str]) {
     expect(broker, expressions, response::SUCCESS).await;
 }
 
-async fn not_matching(broker: &Harness, expressions: &[&str]) {
+async fn assert_not_matching(broker: &Harness, expressions: &[&str]) {
     expect(broker, expressions, response::PULL_RETRY_IMMEDIATELY).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unknown_is_neither_true_nor_false() {
     let broker = with_message(&[("a", "5")]).await;
-    matching(
+    assert_matching(
         &broker,
         &[
             "zz IS NULL",
@@ -51,7 +51,7 @@ async fn unknown_is_neither_true_nor_false() {
         ],
     )
     .await;
-    not_matching(
+    assert_not_matching(
         &broker,
         &[
             "zz <> 'x'",
@@ -77,7 +77,7 @@ async fn a_property_is_read_as_the_type_of_the_literal_it_is_compared_with() {
         ("sp", " 5"),
     ])
     .await;
-    matching(
+    assert_matching(
         &broker,
         &[
             "a=5",
@@ -95,7 +95,7 @@ async fn a_property_is_read_as_the_type_of_the_literal_it_is_compared_with() {
         ],
     )
     .await;
-    not_matching(&broker, &["c>5", "d>5", "dbl=1000", "sp=5"]).await;
+    assert_not_matching(&broker, &["c>5", "d>5", "dbl=1000", "sp=5"]).await;
     broker.stop().await;
 }
 
@@ -109,7 +109,7 @@ async fn strings_names_and_comments_follow_java() {
         ("e", "true"),
     ])
     .await;
-    matching(
+    assert_matching(
         &broker,
         &[
             "g = 'it''s'",
@@ -124,7 +124,7 @@ async fn strings_names_and_comments_follow_java() {
         ],
     )
     .await;
-    not_matching(&broker, &["e", "A = 5"]).await;
+    assert_not_matching(&broker, &["e", "A = 5"]).await;
     broker.stop().await;
 }
 
@@ -132,7 +132,7 @@ async fn strings_names_and_comments_follow_java() {
 async fn an_error_counts_as_no_match_and_the_queue_continues() {
     let broker = with_message(&[("b", "abc"), ("a", "5")]).await;
     broker.send("T", &[("b", "6")], "second").await;
-    not_matching_first(&broker, &["b > 5 OR a = 7", "NOT (b > 7)", "a > b"]).await;
+    assert_first_is_skipped(&broker, &["b > 5 OR a = 7", "NOT (b > 7)", "a > b"]).await;
     let answer = broker.pull("T", 0, ("SQL92", "a = 5 OR b > 5")).await;
     assert_eq!(
         records(&answer).len(),
@@ -145,7 +145,7 @@ async fn an_error_counts_as_no_match_and_the_queue_continues() {
     broker.stop().await;
 }
 
-async fn not_matching_first(broker: &Harness, expressions: &[&str]) {
+async fn assert_first_is_skipped(broker: &Harness, expressions: &[&str]) {
     until_async("both", async || {
         broker.broker.store.reader().max_offset("T", 0).get() == 2
     })
@@ -183,7 +183,7 @@ async fn check(broker: &Harness, expression: &str) -> Command {
     broker.call(request).await
 }
 
-async fn refused_everywhere(broker: &Harness, expressions: &[&str]) {
+async fn assert_refused_everywhere(broker: &Harness, expressions: &[&str]) {
     let code = response::SUBSCRIPTION_PARSE_FAILED;
     for bad in expressions {
         assert_eq!(check(broker, bad).await.code, code, "46: {bad}");
@@ -210,7 +210,7 @@ async fn literals_have_limits() {
         "a > 0.0",
         "z = 0.0",
     ];
-    refused_everywhere(&broker, &bad).await;
+    assert_refused_everywhere(&broker, &bad).await;
     broker.stop().await;
 }
 
@@ -232,12 +232,13 @@ async fn invalid_expressions_are_refused_everywhere() {
         "a > 1 adn a > 100",
         "a > -",
     ];
-    refused_everywhere(&broker, &bad).await;
+    assert_refused_everywhere(&broker, &bad).await;
     // An invalid expression in a heartbeat makes the pulls with that subscription fail.
     broker
         .register_consumer("G", "T", ("SQL92", "a =="), 1)
         .await;
     let mut by_heartbeat = super::support::pull_request("G", "T", 0, ("SQL92", ""));
+    // Without the flag `SUBSCRIPTION`, the pull uses the subscription of the group's heartbeat.
     by_heartbeat.ext.set("sysFlag", "0");
     let answer = broker.call(by_heartbeat).await;
     assert_eq!(answer.code, response::FILTER_DATA_NOT_EXIST);
@@ -260,7 +261,7 @@ async fn expressions_nested_too_deep_or_too_long_are_refused_everywhere_with_the
         format!("a = '{}'", "x".repeat(padding))
     };
     let (deep, too_long) = (nested(MAX_DEPTH + 1), long(MAX_LENGTH + 1));
-    refused_everywhere(&broker, &[&deep, &too_long]).await;
+    assert_refused_everywhere(&broker, &[&deep, &too_long]).await;
     for (bad, limit) in [
         (&deep, format!("nested deeper than {MAX_DEPTH} levels")),
         (&too_long, format!("at most {MAX_LENGTH} are accepted")),
@@ -272,7 +273,7 @@ async fn expressions_nested_too_deep_or_too_long_are_refused_everywhere_with_the
         }
     }
     // Expressions up to the limits work, and a refused one does not affect the others.
-    matching(&broker, &[&nested(MAX_DEPTH / 2), "a = 5"]).await;
+    assert_matching(&broker, &[&nested(MAX_DEPTH / 2), "a = 5"]).await;
     let longest = long(MAX_LENGTH);
     assert_eq!(check(&broker, &longest).await.code, 0);
     broker.stop().await;
@@ -286,7 +287,7 @@ async fn the_refusal_of_disabled_filters_names_their_key() {
         check(&broker, "a = 5").await,
         broker.pull("T", 0, ("SQL92", "a = 5")).await,
     ] {
-        assert_eq!(answer.code, 1);
+        assert_eq!(answer.code, response::SYSTEM_ERROR);
         assert!(
             answer
                 .remark()
@@ -326,6 +327,7 @@ async fn registered_filters_and_their_bits_are_stored() {
             .map(|byte| byte.count_ones())
             .sum::<u32>()
     };
+    // With the default Bloom parameters, a matching filter sets three bits.
     assert_eq!((bits(0), bits(1)), (0, 3));
     let broker = broker.restart().await;
     let data = broker.broker.registered_filters.get("T", "G").unwrap();

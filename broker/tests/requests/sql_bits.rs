@@ -16,7 +16,10 @@ use super::support::{Harness, pull_request, records};
 
 const ON: [&str; 2] = ["enableCalcFilterBitMap=true", "enableConsumeQueueExt=true"];
 
-/// Changes the stored bits so that no filter matches any message.
+/// The length of a message's bits with the default Bloom parameters.
+const BITS_BYTES: usize = 14;
+
+/// Stores this many zero bytes as the bits of each message, so that no filter matches it.
 struct NoBits(usize);
 
 impl FilterBits for NoBits {
@@ -25,7 +28,7 @@ impl FilterBits for NoBits {
     }
 }
 
-async fn stored(broker: &Harness, topic: &str, count: i64) {
+async fn until_stored(broker: &Harness, topic: &str, count: i64) {
     until_async("the messages", async || {
         broker.broker.store.reader().max_offset(topic, 0).get() == count
     })
@@ -60,7 +63,7 @@ async fn stored_bits_change_no_result() {
     let broker = Harness::start(&ON).await;
     broker.create_topic("T", 1).await;
     broker.send("T", &[("a", "5")], "before").await;
-    stored(&broker, "T", 1).await;
+    until_stored(&broker, "T", 1).await;
     broker
         .register_consumer("G", "T", ("SQL92", "a > 1"), 5)
         .await;
@@ -69,7 +72,7 @@ async fn stored_bits_change_no_result() {
         broker.send("T", &[("a", a)], body).await;
     }
     broker.send("T", &[], "without").await;
-    stored(&broker, "T", 5).await;
+    until_stored(&broker, "T", 5).await;
     let expected = (0, vec!["before".to_owned(), "two".to_owned()], 5);
     assert_eq!(by_heartbeat(&broker, "T").await, expected);
     let broker = broker.restart().await;
@@ -92,9 +95,9 @@ async fn stored_bits_are_used_only_for_the_filter_they_were_computed_for() {
     broker
         .broker
         .store
-        .set_filter_bits(Some(Arc::new(NoBits(14))));
+        .set_filter_bits(Some(Arc::new(NoBits(BITS_BYTES))));
     broker.send("T", &[("a", "2")], "two").await;
-    stored(&broker, "T", 1).await;
+    until_stored(&broker, "T", 1).await;
     let (code, bodies, next) = by_heartbeat(&broker, "T").await;
     assert_eq!(
         (code, bodies.len(), next),
@@ -121,10 +124,10 @@ async fn stored_bits_are_used_only_for_the_filter_they_were_computed_for() {
     broker
         .broker
         .store
-        .set_filter_bits(Some(Arc::new(NoBits(13))));
+        .set_filter_bits(Some(Arc::new(NoBits(BITS_BYTES - 1))));
     next_millisecond(&broker).await;
     broker.send("T", &[("a", "3")], "three").await;
-    stored(&broker, "T", 2).await;
+    until_stored(&broker, "T", 2).await;
     assert_eq!(by_heartbeat(&broker, "T").await.1, ["two", "three"]);
     broker.stop().await;
 }
@@ -148,7 +151,7 @@ async fn retried_messages_are_filtered_by_the_filter_of_their_first_topic_when_t
             let properties = [("RETRY_TOPIC", topic), ("a", a)];
             broker.send("%RETRY%G", &properties, body).await;
         }
-        stored(&broker, "%RETRY%G", 3).await;
+        until_stored(&broker, "%RETRY%G", 3).await;
         let answer = broker
             .call(pull_request("G", "%RETRY%G", 0, ("TAG", "*")))
             .await;
@@ -223,7 +226,8 @@ async fn bits_stored_by_a_4_9_8_broker_filter_out_no_matching_message() {
         ],
     )
     .await;
-    let bloom = BloomParameters::new(20, 32).unwrap();
+    let (error_percent, expected_groups) = (20, 32);
+    let bloom = BloomParameters::new(error_percent, expected_groups).unwrap();
     let (mut seen, mut ruled_out) = (0, 0);
     for topic in ["StoreA", "StoreB"] {
         for queue_id in 0..4 {

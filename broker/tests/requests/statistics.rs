@@ -1,4 +1,4 @@
-//! Statistics (315) and runtime information (28).
+//! Statistics (`VIEW_BROKER_STATS_DATA`) and runtime information (`GET_BROKER_RUNTIME_INFO`).
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use minimq_broker::Environment;
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::Command;
 use minimq_protocol::body::BrokerStatsData;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::ViewBrokerStatsDataRequest;
 use minimq_store::io::SimulatedDisk;
 use minimq_testkit::wait::until_async;
@@ -84,14 +84,14 @@ async fn puts_and_gets_are_counted_by_topic_and_group() {
         ("GROUP_GET_FALL_TIME", "0@T@G"),
     ] {
         let answer = view(&broker, name, key).await;
-        assert_eq!(answer.code, 1);
+        assert_eq!(answer.code, response::SYSTEM_ERROR);
         let remark = format!("The stats <{name}> <{key}> not exist");
         assert!(answer.remark().starts_with(&remark), "{}", answer.remark());
     }
     broker.stop().await;
 }
 
-/// Minute, hour and day of an item, as 315 tells them: sum, rate and average.
+/// Sum, rate and average of an item, for the minute, the hour and the day.
 async fn spans(broker: &Harness, name: &str, key: &str) -> [(i64, f64, f64); 3] {
     let answer = view(broker, name, key).await;
     assert_eq!(answer.code, 0, "{name} {key}: {}", answer.remark());
@@ -99,7 +99,7 @@ async fn spans(broker: &Harness, name: &str, key: &str) -> [(i64, f64, f64); 3] 
     [data.stats_minute, data.stats_hour, data.stats_day].map(|one| (one.sum, one.tps, one.avgpt))
 }
 
-/// Hours pass by the time that is given to the samples.
+/// The test takes the samples itself, with later and later times, so it does not have to wait for hours.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hour_and_day_are_counted_separately_from_the_minute() {
     const TEN_MINUTES: i64 = 600_000;
@@ -118,7 +118,7 @@ async fn hour_and_day_are_counted_separately_from_the_minute() {
     let begin = broker.broker.clock.now_ms();
     let day = |hours: i64| stats.sample(Period::Day, begin + hours * HOUR);
     let hour = |times: i64| stats.sample(Period::Hour, begin + times * TEN_MINUTES);
-    // As in 4.9.8 the first sample follows one of zero, an interval before it.
+    // As in 4.9.8, the first sample is compared with an assumed sample of zero, one interval earlier.
     hour(0);
     day(0);
     let rate = |sum: i64, ms: i64| sum as f64 * 1000.0 / ms as f64;
@@ -246,9 +246,9 @@ async fn runtime_information_shows_the_time_of_each_stage_of_a_send() {
     let table = broker.figures().await;
     let figure = |key: &str| table[&format!("send.{key}")].parse::<u64>().unwrap();
     assert_eq!((figure("timed_reads"), figure("timed_messages")), (3, 3));
+    let minute_nanos = 60_000_000_000;
     for stage in ["parse_nanos", "append_nanos", "answer_nanos", "write_nanos"] {
-        // A stage takes less time than the whole send.
-        assert!((1..60_000_000_000).contains(&figure(stage)), "{stage}");
+        assert!((1..minute_nanos).contains(&figure(stage)), "{stage}");
     }
     broker.stop().await;
 }

@@ -16,7 +16,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::*;
 use minimq_protocol::message::{MessageView, split_records};
 use minimq_protocol::properties::PropertiesBuf;
-use minimq_protocol::{Command, acl_signature};
+use minimq_protocol::{Command, acl_signature, perm};
 use minimq_remoting::{Answers, Client, ClientConfig, ServerRequests};
 use minimq_store::io::SimulatedDisk;
 use minimq_test_servers::LocalBroker;
@@ -49,7 +49,6 @@ pub(crate) struct Harness {
     pub(crate) folder: Arc<TemporaryFolder>,
     pub(crate) client: Client,
     pub(crate) addr: String,
-    /// The broker's requests to the client, and the code with which the client answers.
     pub(crate) received: Arc<Received>,
     local: LocalBroker,
 }
@@ -58,6 +57,7 @@ fn now_ms() -> i64 {
     Clock::system().now_ms()
 }
 
+/// Records the broker's requests to a client, and answers each with its own body.
 #[derive(Default)]
 pub(crate) struct Received {
     pub(crate) requests: Mutex<Vec<Command>>,
@@ -93,7 +93,7 @@ pub(crate) fn new_client() -> (Client, Arc<Received>) {
 fn copy_folder(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     let mut entries = Vec::from_iter(std::fs::read_dir(from).unwrap().map(Result::unwrap));
-    // A log that is shorter than the checkpoint and the queues say would count as damaged.
+    // The log is copied last. If it were shorter than the checkpoint and the queues say, it would count as damaged.
     entries.sort_by_key(|entry| entry.file_name() == "commitlog");
     for entry in entries {
         let target = to.join(entry.file_name());
@@ -157,8 +157,8 @@ impl Harness {
     }
 
     async fn open(folder: Arc<TemporaryFolder>, mut local: LocalBroker) -> Self {
-        // Peers go on calling a broker that has stopped. The system could give its port to another test, and `ports`
-        // never does.
+        // Peers go on calling a broker that has stopped, so its port must not go to another test. The system may reuse
+        // a port that it has chosen, but `ports` never does.
         let keys = local.keys.clone();
         if keys.config::<BrokerConfig>().get().server.listen_port == 0 {
             local.keys = local.keys.set("listenPort", ports::for_broker());
@@ -280,7 +280,7 @@ impl Harness {
         assert_eq!(self.try_create_topic(topic, queues).await, 0);
     }
 
-    /// On a `SYNC_MASTER` that has no slave yet.
+    /// Creates a topic on a `SYNC_MASTER` without a slave, which makes the change but cannot confirm it.
     pub(crate) async fn create_topic_alone(&self, topic: &str) {
         assert_eq!(
             self.try_create_topic(topic, 1).await,
@@ -295,7 +295,7 @@ impl Harness {
             default_topic: "TBW102",
             read_queue_nums: queues,
             write_queue_nums: queues,
-            perm: 6,
+            perm: perm::READ | perm::WRITE,
             topic_filter_type: "SINGLE_TAG",
             topic_sys_flag: Some(0),
             order: false,
@@ -316,7 +316,7 @@ impl Harness {
         answer
     }
 
-    /// Pulls from queue 0 at an offset, with an expression.
+    /// Pulls from queue 0 as group G. `filter` is an expression type and an expression.
     pub(crate) async fn pull(&self, topic: &str, offset: i64, filter: (&str, &str)) -> Command {
         self.call(pull_request("G", topic, offset, filter)).await
     }

@@ -22,13 +22,14 @@ use super::replication::{FILES, NameServer, SLAVE, end, has_all};
 use super::support::{Harness, records, send_request, send_request_with};
 
 pub(super) const DAY: i64 = 86_400_000;
-/// Log files are older than `fileReservedTime` by the machine's clock plus that time.
+/// Small log files that expire after three days.
 pub(super) const RETENTION: [&str; 3] = [
     FILES,
     "fileReservedTime=72",
     "deleteCommitLogFilesInterval=0",
 ];
 
+/// A manual clock that starts at the system's time, for one or more brokers.
 pub(super) struct Time {
     pub(super) start: i64,
     pub(super) manual: ManualTime,
@@ -81,6 +82,7 @@ pub(crate) fn recall(topic: &str, handle: &str) -> Command {
         .with_ext("recallHandle", handle)
 }
 
+/// One page of at most three waiting messages of T: their ids, and the whole answer.
 async fn waiting(broker: &Harness, fields: &[(&str, &str)]) -> (Vec<String>, WaitingMessageList) {
     broker.broker.settle().await;
     let request = Command::request(request::GET_WAITING_MESSAGES)
@@ -191,6 +193,7 @@ async fn a_time_that_cannot_be_kept_is_refused_by_name() {
         .encode(&mut body)
         .unwrap();
         send_request_with(request::SEND_BATCH_MESSAGE, "T", of_batch, "")
+            // `m` is the field `batch` in the short header.
             .with_ext("m", "true")
             .with_body(body)
     };
@@ -266,7 +269,7 @@ async fn a_clock_that_steps_delivers_nothing_early_and_loses_nothing() {
     assert_eq!(time.at(0, &broker).await, ["earlier", "a"]);
     let refused = broker.call(recall("T", &first)).await;
     assert!(
-        refused.code == 604 && refused.remark().contains("delivered"),
+        refused.code == response::ILLEGAL_OPERATION && refused.remark().contains("delivered"),
         "{}",
         refused.remark()
     );
@@ -307,10 +310,10 @@ async fn a_recalled_message_never_comes() {
         ..kept.parse().unwrap()
     };
     for (topic, handle, code) in [
-        ("None", &*kept, 17),
-        ("Other", &kept, 604),
-        ("T", "nonsense", 604),
-        ("T", &foreign.encode(), 604),
+        ("None", &*kept, response::TOPIC_NOT_EXIST),
+        ("Other", &kept, response::ILLEGAL_OPERATION),
+        ("T", "nonsense", response::ILLEGAL_OPERATION),
+        ("T", &foreign.encode(), response::ILLEGAL_OPERATION),
     ] {
         assert_eq!(
             broker.call(recall(topic, handle)).await.code,
@@ -321,7 +324,10 @@ async fn a_recalled_message_never_comes() {
     let after_kill = time.broker_in(broker.copy_of_store(), &[]).await;
     for broker in [broker, after_kill] {
         assert_eq!(time.at(9_000, &broker).await, ["kept", "other"]);
-        assert_eq!(broker.call(recall("T", &kept)).await.code, 604);
+        assert_eq!(
+            broker.call(recall("T", &kept)).await.code,
+            response::ILLEGAL_OPERATION
+        );
         broker.stop().await;
     }
 }
@@ -456,7 +462,7 @@ async fn a_full_disk_is_cleaned_around_timers_and_delays_none() {
         .await;
     let mut long = "k".repeat(32_700);
     timed(&broker, "a", 10).await;
-    // Its properties have no room for more.
+    // The longest properties that the broker accepts, which leave no room for further ones.
     while broker
         .call(send_request(
             "T",
@@ -598,6 +604,8 @@ async fn an_entry_that_rocketmq_has_built_is_not_taken_for_a_time() {
                 "../consumequeue/{TIMER_TOPIC}/0/00000000000000000000"
             ));
             let mut bytes = std::fs::read(&file).unwrap();
+            // Bytes 12 to 19 of an entry are its tags code, where mini-MQ stores a timer's due time. RocketMQ 4.9.8
+            // stores the tag's hash there, such as 65 for "A".
             bytes[12..20].copy_from_slice(&65_i64.to_be_bytes());
             std::fs::write(file, bytes).unwrap();
         })
@@ -618,6 +626,7 @@ async fn a_delivered_message_that_a_consumer_sends_on_does_not_wait_again() {
     );
     done(&broker, again).await;
     let last = send_request("%RETRY%G", &[("TIMER_DELAY_SEC", "90")], "dead");
+    // After 16 retries, it becomes a dead letter.
     done(&broker, last.with_ext("reconsumeTimes", "16")).await;
     broker.broker.settle().await;
     assert_eq!(texts(&broker, "%RETRY%G").await, ["retry"]);

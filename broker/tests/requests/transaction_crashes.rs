@@ -22,14 +22,14 @@ const ROUNDS: [&str; 3] = [
     "mappedFileSizeConsumeQueue=20000",
 ];
 
-/// Where the first message of a topic lies in the log.
-async fn place(broker: &Harness, topic: &str) -> i64 {
+/// Waits for the first message of a topic, and returns its log offset.
+async fn first_log_offset(broker: &Harness, topic: &str) -> i64 {
     until_async("the message", async || max(broker, topic) > 0).await;
     let queue = broker.broker.store.queues().get(topic, 0).unwrap();
     queue.entry(0).unwrap().unwrap().physical_offset
 }
 
-/// Whether the rounds have nothing left to look at.
+/// Whether the check rounds have passed all half messages and op messages.
 fn is_done(broker: &Harness) -> bool {
     let offsets = &broker.broker.offsets;
     [name::TRANS_HALF_TOPIC, name::TRANS_OP_HALF_TOPIC]
@@ -84,7 +84,7 @@ async fn a_commit_that_crashed_before_its_op_message_is_delivered_once() {
             .code,
         0
     );
-    let cut = place(&broker, name::TRANS_OP_HALF_TOPIC).await;
+    let cut = first_log_offset(&broker, name::TRANS_OP_HALF_TOPIC).await;
     let broker = broker.cut_at(cut, &ROUNDS).await;
     assert_eq!(arrived(&broker, TX, 0).await.body(), b"half body");
     assert_eq!(max(&broker, name::TRANS_OP_HALF_TOPIC), 0);
@@ -105,7 +105,7 @@ async fn a_commit_that_crashed_before_its_message_is_checked_again_and_delivered
             .code,
         0
     );
-    let cut = place(&broker, TX).await;
+    let cut = first_log_offset(&broker, TX).await;
     let broker = broker.cut_at(cut, &ROUNDS).await;
     assert_eq!(
         (max(&broker, TX), max(&broker, name::TRANS_HALF_TOPIC)),
@@ -127,7 +127,7 @@ async fn a_rollback_that_crashed_before_its_op_message_stays_invisible() {
             .code,
         0
     );
-    let cut = place(&broker, name::TRANS_OP_HALF_TOPIC).await;
+    let cut = first_log_offset(&broker, name::TRANS_OP_HALF_TOPIC).await;
     let broker = broker.cut_at(cut, &ROUNDS).await;
     assert_eq!(max(&broker, name::TRANS_OP_HALF_TOPIC), 0);
     answer_all(&broker, TRANSACTION_ROLLBACK).await;

@@ -12,6 +12,7 @@ use minimq_protocol::message::MessageView;
 use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::name;
 use minimq_protocol::properties::name as property;
+use minimq_protocol::sys_flag::message as message_flag;
 use minimq_testkit::wait::until_async;
 
 use super::support::Harness;
@@ -68,10 +69,12 @@ pub(crate) async fn start(settings: &[&str]) -> Harness {
     broker
 }
 
+/// The end offset of queue 0.
 pub(crate) fn max(broker: &Harness, topic: &str) -> i64 {
     broker.broker.store.reader().max_offset(topic, 0).get()
 }
 
+/// Waits for the message at this offset of queue 0.
 pub(crate) async fn arrived(broker: &Harness, topic: &str, offset: i64) -> MessageView {
     until_async("the message", async || max(broker, topic) > offset).await;
     broker
@@ -86,29 +89,29 @@ pub(crate) async fn arrived(broker: &Harness, topic: &str, offset: i64) -> Messa
 async fn ending_a_transaction_needs_group_queue_offset_and_log_offset_of_the_half_message() {
     let broker = start(&[]).await;
     let sent = half(&broker, &[]).await;
-    let off_by_one = |queue, physical| Half {
+    let shifted = |queue, physical| Half {
         queue_offset: sent.queue_offset + queue,
         physical: sent.physical + physical,
     };
     for (wrong, group, remark) in [
-        (off_by_one(0, 0), "OTHER", "The producer group wrong"),
+        (shifted(0, 0), "OTHER", "The producer group wrong"),
         (
-            off_by_one(1, 0),
+            shifted(1, 0),
             GROUP,
             "The transaction state table offset wrong",
         ),
         (
-            off_by_one(0, 1),
+            shifted(0, 1),
             GROUP,
             "Find prepared transaction message failed",
         ),
         (
-            off_by_one(0, 1 << 40),
+            shifted(0, 1 << 40),
             GROUP,
             "Find prepared transaction message failed",
         ),
         (
-            off_by_one(0, -1 - sent.physical),
+            shifted(0, -1 - sent.physical),
             GROUP,
             "Find prepared transaction message failed",
         ),
@@ -181,10 +184,10 @@ async fn a_half_message_is_invisible_until_it_is_committed_and_keeps_its_fields(
     assert_eq!(
         (
             message.queue_offset(),
-            message.sys_flag() & 0xC,
+            message.sys_flag() & message_flag::TRANSACTION_MASK,
             message.flag()
         ),
-        (0, 8, 7)
+        (0, message_flag::TRANSACTION_COMMIT, 7)
     );
     assert_eq!(message.prepared_transaction_offset(), sent.physical);
     assert_eq!(message.body(), b"half body");
@@ -329,7 +332,11 @@ async fn an_undecided_message_is_discarded_and_can_be_resumed() {
     let again = arrived(&broker, name::TRANS_CHECK_MAX_TIME_TOPIC, 1).await;
     assert_eq!(again.body(), b"half body");
     for wrong in ["", "xyz", &"7".repeat(32), &"F".repeat(56)] {
-        assert_eq!(broker.call(resume(wrong)).await.code, 1, "{wrong}");
+        assert_eq!(
+            broker.call(resume(wrong)).await.code,
+            response::SYSTEM_ERROR,
+            "{wrong}"
+        );
     }
     broker.stop().await;
 }
@@ -465,6 +472,7 @@ async fn the_end_of_a_lost_half_message_does_not_hit_the_one_in_its_place() {
 async fn checks_that_reach_nobody_count_only_from_a_certain_age() {
     let broker = start(&QUICK).await;
     half(&broker, &[]).await;
+    // Each round requeues the half message, so more rounds than `transactionCheckMax` have passed then.
     arrived(&broker, name::TRANS_HALF_TOPIC, 5).await;
     assert_eq!(max(&broker, name::TRANS_CHECK_MAX_TIME_TOPIC), 0);
     let figure = "unaskedTransactions.TXG";

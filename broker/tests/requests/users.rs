@@ -3,6 +3,7 @@
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::Command;
 use minimq_protocol::code::request::*;
+use minimq_protocol::code::response::{NO_PERMISSION, SUCCESS, SYSTEM_ERROR};
 use minimq_protocol::header::REVEAL_PASSWORDS;
 
 use super::support::{Harness, send_request, signed};
@@ -64,27 +65,40 @@ pub(crate) fn send() -> Command {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_of_users_and_policies_count_at_once_and_after_a_restart() {
     let broker = Harness::start(&KEYS).await;
-    assert_eq!(broker.call(send()).await.code, 16);
+    assert_eq!(broker.call(send()).await.code, NO_PERMISSION);
+    // The changes add up. After each, the user tries to send.
     for (change, code_of_send) in [
-        (new_user("app"), 16),
-        (allow("Topic:T", "Pub"), 0),
+        (new_user("app"), NO_PERMISSION),
+        (allow("Topic:T", "Pub"), SUCCESS),
         (
             user(AUTH_UPDATE_USER, "app", r#""userStatus":"DISABLE""#),
-            16,
+            NO_PERMISSION,
         ),
-        (user(AUTH_UPDATE_USER, "app", r#""userStatus":"enable""#), 0),
-        (user(AUTH_UPDATE_USER, "app", r#""password":"other""#), 16),
-        (user(AUTH_DELETE_USER, "app", ""), 16),
-        (new_user("app"), 16),
-        (entry("Topic:T", &["All"], "Allow", &["127.0.0.0/8"]), 0),
-        (entry("Topic:T", &["All"], "Allow", &["192.0.2.1"]), 16),
-        (allow("*", "All"), 0),
-        (about_app(AUTH_DELETE_ACL), 16),
-        (allow("topic:*", "pub"), 0),
-        (entry("Topic:T", &["Pub"], "Deny", &[]), 16),
+        (
+            user(AUTH_UPDATE_USER, "app", r#""userStatus":"enable""#),
+            SUCCESS,
+        ),
+        (
+            user(AUTH_UPDATE_USER, "app", r#""password":"other""#),
+            NO_PERMISSION,
+        ),
+        (user(AUTH_DELETE_USER, "app", ""), NO_PERMISSION),
+        (new_user("app"), NO_PERMISSION),
+        (
+            entry("Topic:T", &["All"], "Allow", &["127.0.0.0/8"]),
+            SUCCESS,
+        ),
+        (
+            entry("Topic:T", &["All"], "Allow", &["192.0.2.1"]),
+            NO_PERMISSION,
+        ),
+        (allow("*", "All"), SUCCESS),
+        (about_app(AUTH_DELETE_ACL), NO_PERMISSION),
+        (allow("topic:*", "pub"), SUCCESS),
+        (entry("Topic:T", &["Pub"], "Deny", &[]), NO_PERMISSION),
         (
             about_app(AUTH_DELETE_ACL).with_ext("resource", "Topic:T"),
-            0,
+            SUCCESS,
         ),
     ] {
         expect(&broker, "root", change, 0).await;
@@ -126,8 +140,9 @@ async fn a_shorter_time_needs_the_right_to_delete_the_topic() {
         expect(&broker, "root", request, 0).await;
     }
     let set = |changes| super::limits::create("T").with_ext("attributes", changes);
+    // The broker's `fileReservedTime` is 72 hours.
     let key = Command::request(UPDATE_BROKER_CONFIG).with_body("fileReservedTime=71");
-    expect(&broker, "app", key, 16).await;
+    expect(&broker, "app", key, NO_PERMISSION).await;
     for not_shorter in [
         set("+reserve.time=2"),
         set("+reserve.time=2"),
@@ -143,7 +158,7 @@ async fn a_shorter_time_needs_the_right_to_delete_the_topic() {
     for request in shorter.clone() {
         let answer = broker.call(signed(request, "app", "app-secret")).await;
         assert!(
-            answer.code == 16 && answer.remark().contains("instead of 72"),
+            answer.code == NO_PERMISSION && answer.remark().contains("instead of 72"),
             "{}",
             answer.remark()
         );
@@ -158,6 +173,7 @@ async fn a_shorter_time_needs_the_right_to_delete_the_topic() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_requests_get_the_codes_of_rocketmq_and_change_nothing() {
     let broker = Harness::start(&KEYS).await;
+    // 16 is `NO_PERMISSION`, and 29 is `INVALID_PARAMETER`. The user exists from the first valid `new_user` on.
     for (request, code) in [
         (user(AUTH_UPDATE_USER, "app", ""), 16),
         (user(AUTH_DELETE_USER, "app", ""), 0),
@@ -197,14 +213,15 @@ async fn wrong_requests_get_the_codes_of_rocketmq_and_change_nothing() {
 async fn a_normal_user_that_manages_users_gets_neither_passwords_nor_super_users() {
     let broker = Harness::start(&KEYS).await;
     let passwords = || Command::request(AUTH_LIST_USER).with_ext("reveal", REVEAL_PASSWORDS);
+    // Who asks, the request, and its answer. The rights that root grants add up.
     for (name, request, code) in [
-        ("root", new_user("app"), 0),
-        ("app", Command::request(AUTH_LIST_USER), 16),
-        ("root", allow("Cluster:C1", "Get"), 0),
-        ("app", Command::request(AUTH_LIST_USER), 0),
-        ("app", new_user("other"), 16),
-        ("root", allow("Cluster:C1", "All"), 0),
-        ("app", new_user("other"), 0),
+        ("root", new_user("app"), SUCCESS),
+        ("app", Command::request(AUTH_LIST_USER), NO_PERMISSION),
+        ("root", allow("Cluster:C1", "Get"), SUCCESS),
+        ("app", Command::request(AUTH_LIST_USER), SUCCESS),
+        ("app", new_user("other"), NO_PERMISSION),
+        ("root", allow("Cluster:C1", "All"), SUCCESS),
+        ("app", new_user("other"), SUCCESS),
         (
             "app",
             user(
@@ -212,22 +229,22 @@ async fn a_normal_user_that_manages_users_gets_neither_passwords_nor_super_users
                 "boss",
                 r#""password":"p","userType":"super""#,
             ),
-            1,
+            SYSTEM_ERROR,
         ),
         (
             "app",
             user(AUTH_UPDATE_USER, "app", r#""userType":"Super""#),
-            1,
+            SYSTEM_ERROR,
         ),
         (
             "app",
             user(AUTH_UPDATE_USER, "root", r#""password":"mine""#),
-            16,
+            NO_PERMISSION,
         ),
-        ("app", user(AUTH_DELETE_USER, "root", ""), 16),
-        ("app", user(AUTH_GET_USER, "root", ""), 0),
-        ("app", passwords(), 16),
-        ("root", Command::request(GET_BROKER_CONFIG), 0),
+        ("app", user(AUTH_DELETE_USER, "root", ""), NO_PERMISSION),
+        ("app", user(AUTH_GET_USER, "root", ""), SUCCESS),
+        ("app", passwords(), NO_PERMISSION),
+        ("root", Command::request(GET_BROKER_CONFIG), SUCCESS),
     ] {
         assert!(
             !expect(&broker, name, request, code)
@@ -245,14 +262,18 @@ async fn a_normal_user_that_manages_users_gets_neither_passwords_nor_super_users
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_switch_and_white_list_skips_only_its_own_check() {
+    // 10 and 310 are the request codes of sends.
     let no_signature = "authenticationWhitelist=10, 310";
     let no_rights = "authorizationWhitelist=10,310";
     // The codes for a user without rights, for a wrong signature of a Super user, and for no account.
     for (keys, codes) in [
-        (&["authorizationEnabled=false"][..], [0, 16, 16]),
-        (&[no_rights], [0, 16, 16]),
-        (&[no_signature], [16, 0, 16]),
-        (&[no_signature, no_rights], [0, 0, 0]),
+        (
+            &["authorizationEnabled=false"][..],
+            [SUCCESS, NO_PERMISSION, NO_PERMISSION],
+        ),
+        (&[no_rights], [SUCCESS, NO_PERMISSION, NO_PERMISSION]),
+        (&[no_signature], [NO_PERMISSION, SUCCESS, NO_PERMISSION]),
+        (&[no_signature, no_rights], [SUCCESS, SUCCESS, SUCCESS]),
     ] {
         let broker = Harness::start(&[&KEYS, keys].concat()).await;
         expect(&broker, "root", new_user("app"), 0).await;
@@ -264,7 +285,7 @@ async fn each_switch_and_white_list_skips_only_its_own_check() {
         for (send, code) in sends.into_iter().zip(codes) {
             assert_eq!(broker.call(send).await.code, code, "{keys:?}");
         }
-        assert_eq!(broker.call(new_user("other")).await.code, 16);
+        assert_eq!(broker.call(new_user("other")).await.code, NO_PERMISSION);
         broker.stop().await;
     }
 }
@@ -280,19 +301,25 @@ async fn accounts_work_beside_users_and_become_users_once() {
     let broker = Harness::start_in(folder, &[KEYS[0], KEYS[1], "aclEnable=true"]).await;
     let delete = || user(AUTH_DELETE_USER, "producer", "");
     expect(&broker, "producer", send(), 0).await;
-    expect(&broker, "producer", new_user("app"), 1).await;
+    expect(&broker, "producer", new_user("app"), SYSTEM_ERROR).await;
     expect(&broker, "operator", new_user("app"), 0).await;
-    expect(&broker, "operator", new_user("producer"), 16).await;
-    expect(&broker, "operator", delete(), 16).await;
+    expect(&broker, "operator", new_user("producer"), NO_PERMISSION).await;
+    expect(&broker, "operator", delete(), NO_PERMISSION).await;
 
     let broker = broker
         .restart_as(&["aclEnable=false", "migrateAuthFromV1Enabled=true"])
         .await;
     expect(&broker, "producer", send(), 0).await;
-    expect(&broker, "producer", send_request("Other", &[], "body"), 16).await;
+    expect(
+        &broker,
+        "producer",
+        send_request("Other", &[], "body"),
+        NO_PERMISSION,
+    )
+    .await;
     expect(&broker, "operator", delete(), 0).await;
     let broker = broker.restart().await;
-    expect(&broker, "producer", send(), 16).await;
+    expect(&broker, "producer", send(), NO_PERMISSION).await;
     broker.stop().await;
 }
 
@@ -302,7 +329,7 @@ async fn the_initial_user_stays_deleted() {
     let broker = Harness::start(&KEYS).await;
     expect(&broker, "root", user(AUTH_DELETE_USER, "root", ""), 0).await;
     let broker = broker.restart().await;
-    expect(&broker, "root", list(), 16).await;
+    expect(&broker, "root", list(), NO_PERMISSION).await;
 
     let of_earlier_release =
         r#"{"users":[{"username":"boss","password":"boss-secret","userType":"Super"}]}"#;
@@ -312,6 +339,6 @@ async fn the_initial_user_stays_deleted() {
         })
         .await;
     expect(&broker, "boss", list(), 0).await;
-    expect(&broker, "root", list(), 16).await;
+    expect(&broker, "root", list(), NO_PERMISSION).await;
     broker.stop().await;
 }

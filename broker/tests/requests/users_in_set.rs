@@ -36,7 +36,7 @@ fn following(master: &Harness) -> String {
     format!("haMasterAddress={}", master.broker.identity.ha_address)
 }
 
-/// Returns when the slave copies the log.
+/// Starts a slave, and waits until it is in sync and has the whole log.
 async fn slave_of(master: &Harness, folder: TemporaryFolder) -> Harness {
     let slave = start(folder, &[SLAVE[0], SLAVE[1], &following(master)]).await;
     in_sync(master, 1).await;
@@ -44,6 +44,7 @@ async fn slave_of(master: &Harness, folder: TemporaryFolder) -> Harness {
     slave
 }
 
+/// Stops the broker, and returns its files as a crash would have left them.
 async fn stopped(broker: Harness) -> TemporaryFolder {
     let folder = broker.copy_of_store();
     broker.stop().await;
@@ -115,6 +116,7 @@ async fn a_change_is_answered_when_the_slave_has_it_and_no_log_has_a_password() 
 async fn a_slave_that_cannot_store_a_change_does_not_confirm_it() {
     let master = start(empty(), &[SYNC[0], "slaveTimeout=300"]).await;
     let slave = slave_of(&master, empty()).await;
+    // A directory in the place of the temporary file makes every write of `users.json` fail.
     let obstacle = file(&slave.folder, "users.json.tmp");
     fs::create_dir(&obstacle).unwrap();
     assert_ne!(as_root(&master, new_user("app")).await.code, 0);
@@ -138,6 +140,7 @@ async fn a_tool_may_send_each_change_to_every_member_in_any_order() {
     );
     let password = |code, name| user(code, name, r#""password":"other""#);
     for members in [[&master, &slave], [&slave, &master]] {
+        // Who asks, the change, and the answer of both members. The changes add up.
         for (name, change, code) in [
             ("root", new_user("app"), 0),
             ("root", password(AUTH_CREATE_USER, "app"), NO_PERMISSION),
@@ -266,7 +269,7 @@ async fn an_edit_spreads_from_the_master_and_is_kept_aside_on_a_slave() {
     fs::remove_file(file(&slave.folder, "users.json.kept-1")).unwrap();
     assert!(!reports(&slave, "users.json").await);
 
-    // As an earlier release leaves it.
+    // An earlier release leaves a `users.json` without a `users.revision`.
     let folder = stopped(slave).await;
     fs::remove_file(file(&folder, "users.revision")).unwrap();
     edit(&folder, "shop", "outdated");
@@ -446,6 +449,7 @@ async fn a_member_that_has_lost_its_users_stands_for_no_election() {
         let server = Server::bind(config, reported.clone()).unwrap().spawn();
         let folder = empty();
         if is_lost {
+            // A `users.revision` without a `users.json` shows that the member has lost its users.
             fs::create_dir_all(file(&folder, "")).unwrap();
             fs::write(file(&folder, "users.revision"), "1 digest").unwrap();
         }
@@ -537,6 +541,7 @@ async fn members_that_cannot_write_withdraw_a_right_at_once_and_store_that_later
     let master = start(empty(), &[]).await;
     expect(&master, "root", new_user("app"), 0).await;
     let slave = slave_of(&master, empty()).await;
+    // A directory in the place of the temporary file makes every write of `users.json` fail.
     let obstacle = |member: &Harness| file(&member.folder, "users.json.tmp");
     for member in [&master, &slave] {
         fs::create_dir(obstacle(member)).unwrap();

@@ -7,6 +7,7 @@ use minimq_protocol::Command;
 use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::body::{LockBatchBody, MessageQueue};
 use minimq_protocol::code::request::{self, *};
+use minimq_protocol::code::response;
 use minimq_protocol::header::SendMessageResponse;
 use minimq_protocol::message_id::OffsetId;
 use minimq_testkit::wait::until_async;
@@ -22,7 +23,7 @@ fn with(code: i32, fields: &[(&str, &str)]) -> Command {
     command
 }
 
-/// What was stored before: the offset id of a message.
+/// The offset id and the log offset of the message whose send got this answer.
 fn stored(answer: &Command) -> (String, String) {
     let header: SendMessageResponse<'_> = answer.header().unwrap();
     let id: OffsetId = header.msg_id.parse().unwrap();
@@ -30,7 +31,7 @@ fn stored(answer: &Command) -> (String, String) {
 }
 
 /// A request for each code, with the code of its answer. Those that read come first, and those that delete last.
-pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
+pub(super) async fn valid_requests(broker: &Harness) -> Vec<(Command, i32)> {
     let (message_id, message_at) = stored(&broker.send("T", &[("KEYS", "k")], "x").await);
     let half = [("TRAN_MSG", "true"), ("PGROUP", "PG")];
     let (half_id, _) = stored(&broker.send("T", &half, "half").await);
@@ -146,15 +147,24 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
         (Command::request(GET_ALL_DELAY_OFFSET), 0),
         (Command::request(GET_ALL_SUBSCRIPTIONGROUP_CONFIG), 0),
         // Access control is off: it has tests of its own.
-        (with(UPDATE_AND_CREATE_ACL_CONFIG, &account), 209),
-        (with(DELETE_ACL_CONFIG, &account), 210),
-        (Command::request(GET_BROKER_CLUSTER_ACL_INFO), 1),
+        (
+            with(UPDATE_AND_CREATE_ACL_CONFIG, &account),
+            response::UPDATE_AND_CREATE_ACL_CONFIG_FAILED,
+        ),
+        (
+            with(DELETE_ACL_CONFIG, &account),
+            response::DELETE_ACL_CONFIG_FAILED,
+        ),
+        (
+            Command::request(GET_BROKER_CLUSTER_ACL_INFO),
+            response::SYSTEM_ERROR,
+        ),
         (
             with(
                 UPDATE_GLOBAL_WHITE_ADDRS_CONFIG,
                 &[("globalWhiteAddrs", "10.0.0.1")],
             ),
-            211,
+            response::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG_FAILED,
         ),
         (
             Command::request(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)
@@ -254,8 +264,8 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
         (Command::request(GET_CATALOG_STANDING), 0),
         (Command::request(GET_BROKER_FINGERPRINT), 0),
         // It has no name server.
-        (Command::request(GET_SET_SETTINGS), 1),
-        (Command::request(JOIN_CATALOG), 1),
+        (Command::request(GET_SET_SETTINGS), response::SYSTEM_ERROR),
+        (Command::request(JOIN_CATALOG), response::SYSTEM_ERROR),
         (Command::request(GET_DAMAGED_RECORDS), 0),
         (Command::request(GET_MIXED_SUBSCRIPTIONS), 0),
         (Command::request(GET_HELD_PULLS), 0),
@@ -269,23 +279,38 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
         ),
         (
             with(GET_FILTER_MODULE, &[("name", "g"), ("version", "1")]),
-            22,
+            response::QUERY_NOT_FOUND,
         ),
         (of_topic(DESCRIBE_FOR_SDK), 0),
         (Command::request(BEGIN_BACKUP), 0),
-        (Command::request(FOLLOW_LOG).with_body("{}"), 1),
+        (
+            Command::request(FOLLOW_LOG).with_body("{}"),
+            response::SYSTEM_ERROR,
+        ),
         (with(READ_LOG, &[("offset", "0"), ("length", "8")]), 0),
         (with(DELETE_FILTER, &[("name", "g"), ("version", "1")]), 0),
         (
             with(ATTACH_FILTER, &[]).with_body(r#"{"name":"g","group":"G","topic":"T"}"#),
-            22,
+            response::QUERY_NOT_FOUND,
         ),
         (with(DETACH_FILTER, &[("group", "G"), ("topic", "T")]), 0),
         (with(GET_DEPLOYED_FILTERS, &[]), 0),
-        (super::receiving::pop("Receivers", "Absent", &[]), 17),
-        (super::receiving::ack("G", 0, "damaged"), 13),
-        (super::receiving::change("G", 0, "damaged", 5), 13),
-        (super::receiving::batch(("G", "T"), (1, 1), &[0]), 13),
+        (
+            super::receiving::pop("Receivers", "Absent", &[]),
+            response::TOPIC_NOT_EXIST,
+        ),
+        (
+            super::receiving::ack("G", 0, "damaged"),
+            response::MESSAGE_ILLEGAL,
+        ),
+        (
+            super::receiving::change("G", 0, "damaged", 5),
+            response::MESSAGE_ILLEGAL,
+        ),
+        (
+            super::receiving::batch(("G", "T"), (1, 1), &[0]),
+            response::MESSAGE_ILLEGAL,
+        ),
         (
             with(QUERY_ASSIGNMENT, &[]).with_body(r#"{"strategyName":"AVG"}"#),
             0,
@@ -306,7 +331,7 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
                 .with_ext("queueId", "9")
                 .with_ext("from", "0")
                 .with_ext("to", "0"),
-            17,
+            response::TOPIC_NOT_EXIST,
         ),
         (
             with(GET_WAITING_MESSAGES, &[("topic", "T"), ("maxNum", "1")]),
@@ -314,7 +339,7 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
         ),
         (
             with(RECALL_MESSAGE, &[("topic", "T"), ("recallHandle", "none")]),
-            604,
+            response::ILLEGAL_OPERATION,
         ),
         (with(UPDATE_AND_CREATE_TOPIC_LIST, &[]).with_body("{}"), 0),
         (
@@ -328,22 +353,25 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
                 UPDATE_ACCOUNT_QUOTA,
                 &[("account", "u"), ("attributes", "+send.rate=1")],
             ),
-            1,
+            response::SYSTEM_ERROR,
         ),
-        (Command::request(BACK_UP_USERS), 1),
-        (Command::request(AUTH_CREATE_USER), 1),
-        (Command::request(AUTH_UPDATE_USER), 1),
-        (Command::request(AUTH_DELETE_USER), 1),
-        (Command::request(AUTH_GET_USER), 1),
-        (Command::request(AUTH_LIST_USER), 1),
-        (Command::request(AUTH_CREATE_ACL), 1),
-        (Command::request(AUTH_UPDATE_ACL), 1),
-        (Command::request(AUTH_DELETE_ACL), 1),
-        (with(FORWARD_USER_CHANGE, &[("clientAddr", "127.0.0.1")]), 1),
-        (Command::request(COPY_USERS), 1),
-        (Command::request(COPY_ACLS), 1),
-        (Command::request(AUTH_GET_ACL), 1),
-        (Command::request(AUTH_LIST_ACL), 1),
+        (Command::request(BACK_UP_USERS), response::SYSTEM_ERROR),
+        (Command::request(AUTH_CREATE_USER), response::SYSTEM_ERROR),
+        (Command::request(AUTH_UPDATE_USER), response::SYSTEM_ERROR),
+        (Command::request(AUTH_DELETE_USER), response::SYSTEM_ERROR),
+        (Command::request(AUTH_GET_USER), response::SYSTEM_ERROR),
+        (Command::request(AUTH_LIST_USER), response::SYSTEM_ERROR),
+        (Command::request(AUTH_CREATE_ACL), response::SYSTEM_ERROR),
+        (Command::request(AUTH_UPDATE_ACL), response::SYSTEM_ERROR),
+        (Command::request(AUTH_DELETE_ACL), response::SYSTEM_ERROR),
+        (
+            with(FORWARD_USER_CHANGE, &[("clientAddr", "127.0.0.1")]),
+            response::SYSTEM_ERROR,
+        ),
+        (Command::request(COPY_USERS), response::SYSTEM_ERROR),
+        (Command::request(COPY_ACLS), response::SYSTEM_ERROR),
+        (Command::request(AUTH_GET_ACL), response::SYSTEM_ERROR),
+        (Command::request(AUTH_LIST_ACL), response::SYSTEM_ERROR),
         (
             with(
                 CHECK_ACCESS,
@@ -353,7 +381,7 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
                     ("resource", "Topic:T"),
                 ],
             ),
-            1,
+            response::SYSTEM_ERROR,
         ),
         // It is master.
         (Command::request(ELECT_MASTER), 0),
@@ -387,10 +415,13 @@ pub(super) async fn right(broker: &Harness) -> Vec<(Command, i32)> {
         (Command::request(LOCATE_MESSAGES).with_body("{}"), 0),
         (Command::request(COUNT_REMAINS).with_body("{}"), 0),
         // This broker has no archive.
-        (of_topic(VERIFY_ARCHIVE), 1),
-        (Command::request(ADOPT_ARCHIVE), 1),
-        (Command::request(FIND_ARCHIVE_ORPHANS), 1),
-        (of_topic(RECOVER_EXPIRED_MESSAGES), 1),
+        (of_topic(VERIFY_ARCHIVE), response::SYSTEM_ERROR),
+        (Command::request(ADOPT_ARCHIVE), response::SYSTEM_ERROR),
+        (
+            Command::request(FIND_ARCHIVE_ORPHANS),
+            response::SYSTEM_ERROR,
+        ),
+        (of_topic(RECOVER_EXPIRED_MESSAGES), response::SYSTEM_ERROR),
         (of_topic(PURGE_TOPIC), 0),
         (of_topic(DELETE_TOPIC_IN_BROKER), 0),
     ]
@@ -402,7 +433,7 @@ async fn every_code_answers_requests_with_valid_fields() {
     broker.create_topic("T", 1).await;
     broker.register_producer("PG", "client").await;
     broker.register_consumer("G", "T", ("TAG", "*"), 1).await;
-    let requests = right(&broker).await;
+    let requests = valid_requests(&broker).await;
     until_async("the message and its key", async || {
         let query = requests
             .iter()
@@ -429,9 +460,14 @@ async fn the_table_names_every_code_that_is_served() {
     for code in (0..=1100).chain(31_000..=31_099).chain(200_000..=200_200) {
         let answer = broker.call(Command::request(code)).await;
         let expected = known.contains(&code) || code == END_TRANSACTION;
-        assert_eq!(answer.code != 3, expected, "{code}: {}", answer.remark());
+        assert_eq!(
+            answer.code != response::REQUEST_CODE_NOT_SUPPORTED,
+            expected,
+            "{code}: {}",
+            answer.remark()
+        );
     }
-    // Whatever 4.9.8 calls a request of the broker is among them.
+    // Each request code is either served by the broker or meant for others. The comments say who serves those.
     for (code, name) in request::ALL {
         let for_others = [
             39, 40, 220, 221, 302, 326, 31_010, 31_011,

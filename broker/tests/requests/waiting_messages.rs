@@ -35,7 +35,7 @@ async fn retry(broker: &Harness, body: &str) {
     done(broker, back).await;
 }
 
-/// Lets retention delete all that the log has now, on this day.
+/// Sets the clock to this day, and lets retention delete all that the log has now.
 async fn expire(time: &Time, day: i64, broker: &Harness) {
     let written = end(broker);
     fill(broker).await;
@@ -75,7 +75,7 @@ async fn delayed_messages_and_retries_outlive_retention_and_keep_their_order() {
         expire(&time, day, &broker).await;
         broker = broker.restart().await;
     }
-    // It stays in the queue of the level, and is due with the others.
+    // A message that is sent with the clock set back stays in the queue of its level, and is due with the moved ones.
     time.at(0, &broker).await;
     broker.send("T", &[("DELAY", "2")], "last").await;
     bodies.push("last".into());
@@ -146,6 +146,7 @@ async fn a_moved_transaction_is_not_called_missing_while_its_copy_is_dispatched(
     expire(&time, 4, &broker).await;
     let broker = broker.restart_as(&["transactionCheckInterval=100"]).await;
     let log = broker.broker.store.log();
+    // The copy that the next round appends stays out of its consume queue.
     log.set_dispatch_cap(Some(log.max_offset()));
     round(&time, &broker).await;
 

@@ -8,7 +8,7 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use super::support::{Harness, consumer, new_client, warnings};
 
-async fn logged(parts: &[&str]) {
+async fn until_logged(parts: &[&str]) {
     until_async("the line in the log", async || {
         let lines = warnings().lock().unwrap();
         lines
@@ -44,7 +44,7 @@ async fn a_client_id_used_at_two_addresses_is_logged() {
     let mut elsewhere = from_elsewhere(&broker.addr).await;
     elsewhere.write_all(&request.to_frame()).await.unwrap();
     elsewhere.read_u32().await.unwrap();
-    logged(&["twin-id", "Twins", "127.0.0.2", "another address"]).await;
+    until_logged(&["twin-id", "Twins", "127.0.0.2", "another address"]).await;
     broker.stop().await;
 }
 
@@ -61,7 +61,7 @@ async fn members_that_subscribe_differently_are_logged_and_listed() {
     let request = Command::request(request::HEART_BEAT).with_body(other.to_wire());
     let answer = second.call(&broker.addr, request, super::support::TIMEOUT);
     assert_eq!(answer.await.unwrap().code, 0);
-    logged(&["Mixed", "second", "subscribe differently"]).await;
+    until_logged(&["Mixed", "second", "subscribe differently"]).await;
     broker.stop().await;
 }
 
@@ -89,7 +89,7 @@ async fn a_large_group_is_logged_only_when_a_member_subscribes_differently() {
     assert!(!lines.lock().unwrap().iter().any(told));
     beat.consumer_data_set[0].subscription_data_set.pop();
     assert_eq!(broker.heartbeat(&beat).await.code, 0);
-    logged(&["Crowd", "subscribe differently"]).await;
+    until_logged(&["Crowd", "subscribe differently"]).await;
     broker.stop().await;
 }
 
@@ -105,7 +105,7 @@ async fn an_advertised_address_that_does_not_answer_is_logged() {
     assert!(good.broker.identity.store_host.ip().is_loopback());
     let bad = Harness::start(&[nobody, "brokerIP1=127.0.0.2"]).await;
     let address = bad.broker.identity.address.clone();
-    logged(&[&address, "does not answer", "brokerIP1"]).await;
+    until_logged(&[&address, "does not answer", "brokerIP1"]).await;
     let good_address = good.broker.identity.address.clone();
     let wrong = |line: &String| line.contains(&good_address) && line.contains("brokerIP1");
     assert!(!lines.lock().unwrap().iter().any(wrong));
