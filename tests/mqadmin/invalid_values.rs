@@ -5,7 +5,7 @@ use minimq_protocol::Command;
 use minimq_protocol::body::TopicConfig;
 use minimq_protocol::code::request;
 
-use super::support::{Lab, finish, runtime, tool};
+use super::support::{Lab, exit, finish, runtime, tool};
 
 #[test]
 fn servers_refuse_wrong_settings() {
@@ -47,7 +47,7 @@ fn servers_refuse_wrong_settings() {
             "BROKER:QUEUES",
         ),
     ] {
-        let said = lab.fails(line, 3);
+        let said = lab.fails(line, exit::REFUSED);
         assert!(said.contains(reason), "{line}: {said}");
     }
     assert_eq!(settings(), before);
@@ -101,7 +101,7 @@ fn the_tool_refuses_wrong_values_of_options_and_variables() {
         ("allocateMQ -t T -i ,", "names no consumer"),
         ("queryCq -t T -q 0 -i 0 -c -1", "--count is -1"),
     ] {
-        let said = lab.fails(line, 1);
+        let said = lab.fails(line, exit::USAGE);
         assert!(said.contains(reason), "{line}: {said}");
     }
     let run = finish(
@@ -110,13 +110,16 @@ fn the_tool_refuses_wrong_values_of_options_and_variables() {
             .env("MINIMQ_TLS_ENABLE", "ture"),
     );
     assert!(
-        run.status == 1 && run.err.contains("MINIMQ_TLS_ENABLE=ture"),
+        run.status == exit::USAGE && run.err.contains("MINIMQ_TLS_ENABLE=ture"),
         "{run:?}"
     );
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "tls.client.authServer=yes").unwrap();
     let line = format!("topicList --tls-config {}", file.path().display());
-    assert!(lab.fails(&line, 1).contains("tls.client.authServer=yes"));
+    assert!(
+        lab.fails(&line, exit::USAGE)
+            .contains("tls.client.authServer=yes")
+    );
 }
 
 #[test]
@@ -142,9 +145,12 @@ fn an_import_with_a_wrong_value_changes_nothing() {
         ("", r#""consumeEnable":"ture""#, "consumeEnable"),
     ] {
         let run = import(topic, group);
-        assert!(run.status == 3 && run.err.contains(reason), "{run:?}");
+        assert!(
+            run.status == exit::REFUSED && run.err.contains(reason),
+            "{run:?}"
+        );
     }
-    lab.fails("topicRoute -t Good", 5);
+    lab.fails("topicRoute -t Good", exit::NOT_FOUND);
     let run = import(r#""ofALaterRelease":1"#, "");
     assert!(
         run.status == 0 && run.err.contains("ofALaterRelease"),

@@ -31,7 +31,7 @@ pub(crate) struct Shapes {
     rows: BTreeMap<String, Vec<Shape>>,
 }
 
-/// Fields that were there, as `row: path`.
+/// The documented fields that were printed, as `NAME/FORM: PATH`. `FORM` counts the rows with that name from 0.
 pub(crate) type Seen = BTreeSet<String>;
 
 struct Parser<'t> {
@@ -138,7 +138,7 @@ impl Shapes {
 
     /// Compares what a command has printed: one document, or one a line.
     pub(crate) fn check(&self, command: &str, printed: &str, seen: &mut Seen) {
-        // A command may stand in any case.
+        // The tool accepts command names in upper and lower case.
         let same = |name: &&String| name.eq_ignore_ascii_case(command);
         let command = self.rows.keys().find(same).map_or(command, String::as_str);
         let documents: Vec<Value> = match serde_json::from_str(printed) {

@@ -56,13 +56,13 @@ impl Member {
         })
     }
 
-    fn ask(&self, code: i32, fields: &str) -> i32 {
+    fn code_of(&self, code: i32, fields: &str) -> i32 {
         self.call(Command::request(code), fields).code
     }
 
     fn commit(&self, offset: i64) {
         assert_eq!(
-            self.ask(
+            self.code_of(
                 request::UPDATE_CONSUMER_OFFSET,
                 &format!("commitOffset={offset}")
             ),
@@ -71,7 +71,7 @@ impl Member {
     }
 
     fn pull(&self, offset: i64) -> i32 {
-        self.ask(
+        self.code_of(
             request::PULL_MESSAGE,
             &format!(
                 "queueOffset={offset} maxMsgNums=32 sysFlag=0 commitOffset=0 suspendTimeoutMillis=0 subVersion=0"
@@ -119,11 +119,11 @@ fn groups_that_stay_behind_are_named_with_their_lag_time_and_trend() {
     assert!(!run("cluster health").contains("stays behind"));
     let one_message = "maxMsgNums=1 invisibleTime=600000 pollTime=0 initMode=0";
     assert_eq!(
-        receiving.ask(request::POP_MESSAGE, one_message),
+        receiving.code_of(request::POP_MESSAGE, one_message),
         response::SUCCESS
     );
     for member in [&stopped, &picky_stopped] {
-        member.ask(request::UNREGISTER_CLIENT, "clientID=member");
+        member.code_of(request::UNREGISTER_CLIENT, "clientID=member");
     }
 
     time.advance(Duration::from_secs(70));
@@ -143,6 +143,7 @@ fn groups_that_stay_behind_are_named_with_their_lag_time_and_trend() {
         "{health}"
     );
     assert!(!run("cluster health --late 2m").contains("stays behind"));
+    // In 70 s, 7 messages were committed and 70 arrived.
     let lag = lag_of(&name_server, "pulling");
     assert_eq!(
         (&lag["lagMillis"], &lag["outRate"]),
@@ -180,6 +181,7 @@ fn messages_that_a_deployed_filter_has_dropped_do_not_wait_for_a_commit() {
     lab.stored("T", 4);
     WAIT.until("the filter", || member.pull(0) == response::SUCCESS);
     assert!(lag()["lagMillis"].as_i64() > Some(0));
+    // The filter has dropped the two messages from this offset on.
     member.commit(2);
     assert_eq!((&lag()["lag"], &lag()["lagMillis"]), (&json!(2), &json!(0)));
 

@@ -21,6 +21,7 @@ const TOPICS: usize = 10_000;
 const GROUPS: usize = 1_000;
 /// The other groups have no members, and are behind in ten topics each.
 const RUNNING_GROUPS: usize = 100;
+/// The number of the topic with the largest message.
 const LARGEST: usize = 7_777;
 
 fn topic(number: usize) -> String {

@@ -6,13 +6,14 @@ use serde_json::json;
 use super::deployed_filters::DIVISIBLE;
 use super::filter_scene::{A, Scene};
 use super::filters::modulo;
-use super::support::finish;
+use super::support::{exit, finish};
 
 /// A module in binary form that keeps every message. A custom section of zeros, which costs no time to compile, gives
 /// it its size.
 fn bulky(bytes: usize) -> Vec<u8> {
     let mut module = b"\0asm\x01\0\0\0\x01\x05\x01\x60\0\x01\x7f\x03\x02\x01\0\x05\x03\x01\0\x01\
         \x07\x29\x03\x06memory\x02\0\x06filter\0\0\x13minimq_filter_abi_1\0\0\x0a\x06\x01\x04\0\x41\x01\x0b\0".to_vec();
+    // The section's length, as four bytes of LEB128.
     module.extend([0, 7, 14].map(|shift| (bytes >> shift) as u8 | 0x80));
     module.push((bytes >> 21) as u8);
     module.resize(module.len() + bytes, 0);
@@ -31,6 +32,7 @@ fn old_versions_that_are_not_in_use_make_room_for_new_ones() {
         for _ in 1..=3 {
             scene.deploy("small", DIVISIBLE);
         }
+        // A broker has room for 32 MiB of modules, so four of these fit and a fifth does not.
         for _ in 1..=4 {
             let run = deploy("big");
             assert!(run.out.ends_with("is deployed at broker-a\n"), "{run:?}");
@@ -59,7 +61,9 @@ fn deploying_waits_for_a_slow_compilation_and_for_its_error() {
     assert_eq!(scene.gets(0, "G", 4), [0, 2]);
     let trapping =
         scene.file(&modulo(2, 0).replace("(memory", "(func $s unreachable) (start $s) (memory"));
-    let refusal = scene.lab.fails(&format!("filterDeploy f {trapping}"), 3);
+    let refusal = scene
+        .lab
+        .fails(&format!("filterDeploy f {trapping}"), exit::REFUSED);
     assert!(refusal.contains("does not start"), "{refusal}");
 }
 

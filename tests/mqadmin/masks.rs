@@ -32,7 +32,7 @@ impl Masks {
         for (text, shown) in &self.known {
             out = out.replace(text, shown);
         }
-        // If two members disagree, the broker lists only those that have sent a heartbeat since.
+        // Of two members with different subscriptions, the broker lists one or both, depending on their heartbeats.
         masked_tokens(&out).replace("<mixed>, <mixed>", "<mixed>")
     }
 
@@ -73,6 +73,7 @@ fn token(text: &str) -> (usize, String) {
     let word = text
         .find(|c: char| !c.is_ascii_alphanumeric())
         .unwrap_or(text.len());
+    // A 9 in the pattern stands for any digit.
     let is = |pattern: &str| {
         text.len() >= pattern.len()
             && text.bytes().zip(pattern.bytes()).all(|(c, p)| match p {
@@ -87,11 +88,15 @@ fn token(text: &str) -> (usize, String) {
     if is(",999") && !text[4..].starts_with(|c: char| c.is_ascii_digit()) {
         return (4, ",SSS".to_owned());
     }
-    if let Some(port) = text.strip_prefix("127.0.0.1:") {
+    let host = "127.0.0.1:";
+    if let Some(port) = text.strip_prefix(host) {
         let digits = port
             .find(|c: char| !c.is_ascii_digit())
             .unwrap_or(port.len());
-        return (10 + digits, format!("127.0.0.1:{}", "p".repeat(digits)));
+        return (
+            host.len() + digits,
+            format!("127.0.0.1:{}", "p".repeat(digits)),
+        );
     }
     let bytes = &text.as_bytes()[..word];
     let hex = bytes.iter().all(u8::is_ascii_hexdigit);

@@ -6,21 +6,21 @@ use minimq_client::{Client, Delivery, Message, Outcome, StartFrom, TransactionSt
 use serde_json::{Value, json};
 
 use super::retention::{leave_the_disk, with_archive};
-use super::support::{Lab, WAIT, commit, register_ghost, runtime};
+use super::support::{Lab, WAIT, commit, exit, register_ghost, runtime};
 use super::terminal::on_terminal;
 use super::users::with_users;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn search(lab: &Lab, options: &str) -> Value {
-    // The status is 4 while the index is behind.
+    // The status is not checked, because the result counts as incomplete while the index is behind.
     let run = lab.line(&format!("topic search {options} --json"));
     serde_json::from_str(&run.out).expect(&run.err)
 }
 
 /// Waits for these locations, in the order of the alphabet. Each is written as `TOPIC STAGE GROUP=STATE…`.
 #[track_caller]
-fn finds(lab: &Lab, options: &str, expected: &[&str]) {
+fn wait_for_locations(lab: &Lab, options: &str, expected: &[&str]) {
     let summary = |location: &Value| {
         let mut text = format!("{} {}", location["topic"], location["stage"]);
         for state in location["groups"].as_array().unwrap() {
@@ -49,8 +49,9 @@ fn a_key_is_found_in_all_topics_and_while_its_message_waits() {
     lab.topic("A", 1);
     lab.topic("B", 1);
     let id = lab.send("A", "first", "-k Aa -b broker-a");
+    // This body would clear a terminal's screen.
     lab.send("B", "\x1b[2J", "-k Aa -b broker-b");
-    // This key has the same hash.
+    // `BB` has the same Java `hashCode` as `Aa`, so the index does not tell them apart.
     lab.send("A", "other", "-k BB -b broker-a");
     lab.ok("group create ahead");
     lab.ok("group create behind");
@@ -72,14 +73,14 @@ fn a_key_is_found_in_all_topics_and_while_its_message_waits() {
     }
     let transaction = runtime.block_on(producer.begin(message("B"))).unwrap();
     let first = "A queued ahead=skipped behind=waiting";
-    finds(
+    wait_for_locations(
         &lab,
         "-k Aa",
         &[first, "A timer", "B queued", "B timer", "B transaction"],
     );
-    finds(&lab, &format!("--id {id}"), &[first]);
-    finds(&lab, "-k Aa --text first --begin -1h", &[first]);
-    finds(&lab, "-k Aa --end -1h", &[]);
+    wait_for_locations(&lab, &format!("--id {id}"), &[first]);
+    wait_for_locations(&lab, "-k Aa --text first --begin -1h", &[first]);
+    wait_for_locations(&lab, "-k Aa --end -1h", &[]);
     assert_eq!(search(&lab, "-k Aa --max 4")["stopped"], "max");
     assert_eq!(search(&lab, "-k Aa --max 5")["stopped"], json!(null));
     assert!(!lab.ok("topic search -k Aa").contains('\x1b'));
@@ -99,11 +100,11 @@ fn a_key_is_found_in_all_topics_and_while_its_message_waits() {
     );
 
     runtime.block_on(transaction.commit()).unwrap();
-    finds(&lab, "B -k Aa", &["B queued", "B queued", "B timer"]);
+    wait_for_locations(&lab, "B -k Aa", &["B queued", "B queued", "B timer"]);
     lab.ok("topic delete B");
-    finds(&lab, "-k Aa", &[first, "A timer"]);
+    wait_for_locations(&lab, "-k Aa", &[first, "A timer"]);
     assert!(
-        lab.fails("topic search --text first", 1)
+        lab.fails("topic search --text first", exit::USAGE)
             .contains("name a topic")
     );
 
@@ -114,7 +115,9 @@ fn a_key_is_found_in_all_topics_and_while_its_message_waits() {
     );
     let partly = lab.line("topic search -k Aa");
     assert!(
-        partly.status == 4 && partly.out.contains("2 found") && partly.err.contains("ghost"),
+        partly.status == exit::INCOMPLETE
+            && partly.out.contains("2 found")
+            && partly.err.contains("ghost"),
         "{partly:?}"
     );
 }
@@ -146,7 +149,7 @@ fn a_failed_message_is_followed_through_retries_and_dead_letters() {
     ];
     let states = "T queued a=consumed b=filtered-out c=retrying";
     let dead = format!("{states} d=dead-letter e=dead-letter");
-    finds(
+    wait_for_locations(
         &lab,
         "-k k",
         &["T dead-letter", "T dead-letter", &dead, "T retry"],
@@ -154,12 +157,12 @@ fn a_failed_message_is_followed_through_retries_and_dead_letters() {
     lab.ok("dlq discard d --all");
     lab.ok("dlq replay e --all");
     let handled = "d=discarded e=consumed-on-retry";
-    finds(&lab, "T -k k", &[&format!("{states} {handled}"), "T retry"]);
+    wait_for_locations(&lab, "T -k k", &[&format!("{states} {handled}"), "T retry"]);
     for consumer in consumers {
         runtime.block_on(consumer.shutdown());
     }
     let offline = format!("T queued a=passed b=passed c=retrying {handled}");
-    finds(&lab, "-k k", &[&offline, "T retry"]);
+    wait_for_locations(&lab, "-k k", &[&offline, "T retry"]);
 }
 
 #[test]
@@ -186,9 +189,9 @@ fn a_group_that_receives_has_a_state_for_each_message() {
             .remove(0)
     });
     runtime.block_on(done.ack()).unwrap();
-    finds(&lab, "-k held", &["T queued G=in-flight"]);
-    finds(&lab, "-k done", &["T queued G=consumed"]);
-    finds(&lab, "-k next", &["T queued G=waiting"]);
+    wait_for_locations(&lab, "-k held", &["T queued G=in-flight"]);
+    wait_for_locations(&lab, "-k done", &["T queued G=consumed"]);
+    wait_for_locations(&lab, "-k next", &["T queued G=waiting"]);
 }
 
 #[test]
@@ -213,9 +216,9 @@ fn a_search_shows_only_the_topics_and_groups_of_its_user() {
     ok("user create app -p app-hidden");
     ok("user grant app Pub Topic:Secret");
     let app = "-k k --access-key app --secret-key app-hidden";
-    finds(&lab, app, &[]);
+    wait_for_locations(&lab, app, &[]);
     ok("user grant app Sub Topic:Open Group:mine");
-    finds(
+    wait_for_locations(
         &lab,
         app,
         &[
@@ -224,18 +227,18 @@ fn a_search_shows_only_the_topics_and_groups_of_its_user() {
             "Open timer",
         ],
     );
-    lab.fails(&format!("topic search Secret {app}"), 3);
-    lab.fails("topic search -k k", 3);
+    lab.fails(&format!("topic search Secret {app}"), exit::REFUSED);
+    lab.fails("topic search -k k", exit::REFUSED);
 }
 
 #[test]
 fn a_key_is_found_in_the_archive() {
     let data = tempfile::tempdir().unwrap();
     let lab = with_archive(data.path());
-    finds(&lab, "-k first", &["T queued"]);
+    wait_for_locations(&lab, "-k first", &["T queued"]);
     leave_the_disk(&lab);
-    finds(&lab, "T -k first", &["T queued"]);
-    finds(&lab, "-k first", &["T queued"]);
+    wait_for_locations(&lab, "T -k first", &["T queued"]);
+    wait_for_locations(&lab, "-k first", &["T queued"]);
 }
 
 #[test]
@@ -271,7 +274,7 @@ fn a_message_that_a_group_has_jumped_over_is_skipped_until_the_group_goes_back()
     lab.ok("send T first -k first");
     lab.stored("T", 1);
     let states = |key: &str, pulling: &str, receiving: &str| {
-        finds(
+        wait_for_locations(
             &lab,
             &format!("T -k {key}"),
             &[&format!("T queued pulling={pulling} receiving={receiving}")],
@@ -297,5 +300,5 @@ fn a_message_that_a_group_has_jumped_over_is_skipped_until_the_group_goes_back()
     states("second", "skipped", "skipped");
 
     lab.ok("group delete receiving");
-    finds(&lab, "T -k second", &["T queued pulling=skipped"]);
+    wait_for_locations(&lab, "T -k second", &["T queued pulling=skipped"]);
 }

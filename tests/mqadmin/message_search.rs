@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::support::{Lab, WAIT, commit, rows};
+use super::support::{Lab, WAIT, commit, exit, rows};
 use super::terminal::on_terminal;
 
 fn bodies(found: &Value) -> Vec<String> {
@@ -131,7 +131,7 @@ fn queues_that_cannot_be_read_are_named_and_searched_later() {
     allow(false);
     let run = lab.line("findMessages FindLater -o json");
     assert!(
-        run.status == 4 && run.err.contains(lab.broker(1)),
+        run.status == exit::INCOMPLETE && run.err.contains(lab.broker(1)),
         "{run:?}"
     );
     let first: Value = serde_json::from_str(&run.out).unwrap();
@@ -160,34 +160,50 @@ fn a_wrong_selection_is_refused_with_its_remedy() {
     let lab = Lab::shared();
     fill(&lab, "FindWrong", 1);
     for (line, status, text) in [
-        ("findMessages FindWrong --begin soon", 1, "is not a time"),
+        (
+            "findMessages FindWrong --begin soon",
+            exit::USAGE,
+            "is not a time",
+        ),
         (
             "findMessages FindWrong --begin -1h --end -2h",
-            1,
+            exit::USAGE,
             "must be before its end",
         ),
-        ("findMessages FindWrong -s ||", 1, "names no tag"),
+        ("findMessages FindWrong -s ||", exit::USAGE, "names no tag"),
         (
             "findMessages FindWrong --sql n>>1",
-            3,
+            exit::REFUSED,
             "subscription failed",
         ),
         (
             "findMessages FindWrong --resume here",
-            1,
+            exit::USAGE,
             "not a place to resume",
         ),
         (
             "findMessages FindWrong --resume gone:5",
-            5,
+            exit::NOT_FOUND,
             "broker gone has no queue",
         ),
-        ("findMessages FindWrong --max 0", 1, "from 1 to 10000"),
-        ("findMessages FindNoTopic", 5, "FindNoTopic"),
-        ("consume FindWrong -g G --text a", 1, "would lose"),
-        ("topicList --sort age", 1, "name, size, rate or lag"),
-        ("topicList --sort lag -c", 1, "either"),
-        ("consumerProgress -g G --sort lag", 1, "leave out -g"),
+        (
+            "findMessages FindWrong --max 0",
+            exit::USAGE,
+            "from 1 to 10000",
+        ),
+        ("findMessages FindNoTopic", exit::NOT_FOUND, "FindNoTopic"),
+        ("consume FindWrong -g G --text a", exit::USAGE, "would lose"),
+        (
+            "topicList --sort age",
+            exit::USAGE,
+            "name, size, rate or lag",
+        ),
+        ("topicList --sort lag -c", exit::USAGE, "either"),
+        (
+            "consumerProgress -g G --sort lag",
+            exit::USAGE,
+            "leave out -g",
+        ),
     ] {
         let error = lab.fails(line, status);
         assert!(error.contains(text), "{line}: {error}");
@@ -231,11 +247,11 @@ fn a_body_is_formatted_or_written_to_a_file() {
     });
     let by_id = format!("queryMsgById -t FindBody --bodyFile {}", copy.display());
     assert!(
-        lab.fails(&format!("{by_id} -i {id},{id}"), 1)
+        lab.fails(&format!("{by_id} -i {id},{id}"), exit::USAGE)
             .contains("one message")
     );
     assert!(
-        lab.fails(&format!("{by_id} -i {id} -s true"), 1)
+        lab.fails(&format!("{by_id} -i {id} -s true"), exit::USAGE)
             .contains("leave them out")
     );
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use minimq_client::{Client, Filter, Message, Outcome, StartFrom};
 
-use super::support::{Lab, WAIT, finish, rows, runtime, tool};
+use super::support::{Lab, WAIT, exit, finish, rows, runtime, tool};
 
 #[test]
 fn a_message_is_sent_and_found_by_each_of_its_names() {
@@ -40,7 +40,7 @@ fn a_message_is_sent_and_found_by_each_of_its_names() {
     assert!(by_key.starts_with("#Message ID"), "{by_key}");
     assert_eq!(rows(&by_key), [[id.as_str(), "1", "0"]]);
     assert!(
-        lab.fails("queryMsgByKey -t Found -k no-such-key", 5)
+        lab.fails("queryMsgByKey -t Found -k no-such-key", exit::NOT_FOUND)
             .contains("CODE: 208")
     );
 
@@ -80,12 +80,15 @@ fn a_message_is_sent_and_found_by_each_of_its_names() {
     lab.stored("Found", 1);
     let same = lab.json("queryMsgByOffset -t Found -b broker-a -i 1 -o 0");
     assert_eq!(same["id"], id.as_str());
-    let err = lab.fails("queryMsgByOffset -t Found -b broker-a -i 1 -o 7", 5);
+    let err = lab.fails(
+        "queryMsgByOffset -t Found -b broker-a -i 1 -o 7",
+        exit::NOT_FOUND,
+    );
     assert!(err.contains("ends before 1"), "{err}");
-    let err = lab.fails("queryMsgById -i nonsense", 1);
+    let err = lab.fails("queryMsgById -i nonsense", exit::USAGE);
     assert!(err.contains("topic search"), "{err}");
     assert!(
-        lab.fails("queryMsgByUniqueKey -t Found -i NOSUCH", 5)
+        lab.fails("queryMsgByUniqueKey -t Found -i NOSUCH", exit::NOT_FOUND)
             .contains("CODE: 208")
     );
 
@@ -102,7 +105,7 @@ fn a_message_is_sent_and_found_by_each_of_its_names() {
     });
 }
 
-/// A broker finds by hash alone, in one topic and across topics.
+/// `AaAa` and `BBBB` have the same Java `hashCode`, and a broker's index knows only the hash of topic and key.
 #[test]
 fn keys_of_one_hash_are_told_apart() {
     let lab = Lab::shared();
@@ -201,9 +204,12 @@ fn messages_are_printed_by_topic_queue_tag_and_time() {
         ["two"]
     );
     assert_eq!(bodies("consumeMessage -t Printed -b broker-b"), ["three"]);
-    lab.fails("consumeMessage -t Printed -b broker-a -i 9", 5);
+    lab.fails(
+        "consumeMessage -t Printed -b broker-a -i 9",
+        exit::NOT_FOUND,
+    );
     // Nothing was committed.
-    lab.fails("consumerProgress -g TOOLS_CONSUMER", 5);
+    lab.fails("consumerProgress -g TOOLS_CONSUMER", exit::NOT_FOUND);
 
     let text = lab.ok("queryCq -t Printed -q 0 -i 0 -b broker-a");
     assert!(text.starts_with("Queue data: \nmax: 2, min: 0\n"), "{text}");
@@ -246,12 +252,13 @@ fn the_trace_of_a_message_is_shown() {
     );
     assert_eq!(trace["consumptions"], json!([]));
     assert!(
-        lab.fails("queryMsgTraceById -i NOSUCH", 5)
+        lab.fails("queryMsgTraceById -i NOSUCH", exit::NOT_FOUND)
             .contains("CODE: 208")
     );
 }
 
-/// An id counts time from the start of the producer's month, which is another moment in another time zone.
+/// An id holds the time since the start of the month in the producer's time zone. A tool in another zone therefore
+/// reads a wrong time from it.
 #[test]
 fn a_message_is_found_by_its_id_from_another_time_zone() {
     let lab = Lab::shared();
@@ -260,9 +267,10 @@ fn a_message_is_found_by_its_id_from_another_time_zone() {
     let send = ["sendMessage", "-t", "Eastern", "-p", "hello"];
     let mut east = tool();
     east.args(send).args(["-n", lab.name_server()]);
+    // The producer's zone is two seconds ahead of the UTC in which the other commands run.
     let sent = finish(east.env("TZ", "EAST-0:00:02"));
     let id = rows(&sent.out)[0][3].to_owned();
-    // By the tool's clock the id is two seconds younger than the message.
+    // Read in UTC, the id names a time two seconds after the message was stored.
     WAIT.until("the time that the id names", || {
         (begin.elapsed() > Duration::from_secs(3)).then_some(())
     });
@@ -381,7 +389,7 @@ fn one_plain_message_with_properties_is_sent_and_shown() {
         ["a", "b", "c"].map(|name| &found["properties"][name]),
         ["1", "2", "3"]
     );
-    lab.fails("topicList --json -o text", 1);
+    lab.fails("topicList --json -o text", exit::USAGE);
     for line in [
         query,
         "consume Plain",

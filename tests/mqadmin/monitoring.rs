@@ -7,7 +7,7 @@ use minimq_protocol::code::{request, response};
 use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
 use serde_json::json;
 
-use super::support::{Run, bare, runtime};
+use super::support::{Run, bare, exit, runtime};
 
 /// The name server and the only broker of a cluster without groups.
 struct Refusing {
@@ -52,7 +52,7 @@ fn round_with_refusal(code: i32) -> Run {
 fn a_failed_question_for_mixed_subscriptions_is_reported_unless_the_broker_is_too_old() {
     let failed = round_with_refusal(response::SYSTEM_ERROR);
     assert!(
-        failed.status == 4 && failed.err.contains("set: "),
+        failed.status == exit::INCOMPLETE && failed.err.contains("set: "),
         "{failed:?}"
     );
     let too_old = round_with_refusal(response::REQUEST_CODE_NOT_SUPPORTED);

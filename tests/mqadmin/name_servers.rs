@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::support::Lab;
+use super::support::{Lab, exit};
 
 #[test]
 fn keys_are_set_and_deleted() {
@@ -15,7 +15,6 @@ fn keys_are_set_and_deleted() {
         lab.ok("deleteKvConfig -s ADM_NS -k k1"),
         "delete kv config from namespace success.\n"
     );
-    // Deleting a key that does not exist succeeds.
     assert!(lab.json("updateKvConfig -s OTHER_NS -k k -v v")["done"].is_string());
 }
 
@@ -46,7 +45,7 @@ fn settings_are_shown_and_changed() {
         ("-k kvConfigPath -v x", "black list"),
         ("-k clusterTest -v true", "there is no cluster-test mode"),
     ] {
-        let err = lab.fails(&format!("updateNamesrvConfig {change}"), 3);
+        let err = lab.fails(&format!("updateNamesrvConfig {change}"), exit::REFUSED);
         for part in ["CODE: 16", server, reason] {
             assert!(err.contains(part), "{part}: {err}");
         }

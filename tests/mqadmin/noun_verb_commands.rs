@@ -5,7 +5,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::failing_consumer::{Fault, Service};
-use super::support::{Lab, WAIT, bare, finish, register_ghost_in};
+use super::support::{Lab, WAIT, bare, exit, finish, register_ghost_in};
 use super::users::with_users;
 
 const ROOT: &str = "--access-key root --secret-key root-hidden";
@@ -64,7 +64,10 @@ fn the_help_fits_one_screen_and_a_wrong_guess_is_answered() {
         ("topic create T -c a=1", "use --set a=1"),
     ] {
         let run = bare(guess);
-        assert!(run.status == 1 && run.err.contains(answer), "{run:?}");
+        assert!(
+            run.status == exit::USAGE && run.err.contains(answer),
+            "{run:?}"
+        );
     }
 }
 
@@ -97,11 +100,11 @@ fn a_topic_changes_only_as_asked() {
     let lab = Lab::shared();
     let create = "topic create Noun --queues 4 --set reserve.time=2d";
     lab.ok(&format!("{create} --dry-run"));
-    lab.fails("topic alter Noun --queues 2", 5);
+    lab.fails("topic alter Noun --queues 2", exit::NOT_FOUND);
     assert!(lab.ok(create).contains("created"));
     assert!(lab.ok(create).contains("already exists"));
     assert!(
-        lab.fails("topic create Noun -p 2", 3)
+        lab.fails("topic create Noun -p 2", exit::REFUSED)
             .contains("topic alter Noun")
     );
     for wrong in [
@@ -112,9 +115,9 @@ fn a_topic_changes_only_as_asked() {
         "--set perm=9",
         "--set a=1 --unset a",
     ] {
-        lab.fails(&format!("topic alter Noun {wrong}"), 1);
+        lab.fails(&format!("topic alter Noun {wrong}"), exit::USAGE);
     }
-    lab.fails("topic alter Noun --set no.such=1", 3);
+    lab.fails("topic alter Noun --set no.such=1", exit::REFUSED);
     lab.ok("topic alter Noun --set dedup.window=120");
     lab.ok("topic alter Noun --unset dedup.window -b broker-b");
     let topic = describe(&lab, "topic", "Noun -c DefaultCluster");
@@ -139,14 +142,14 @@ fn a_topic_changes_only_as_asked() {
         "{unread:?}"
     );
     lab.ok("topic rm Noun");
-    lab.fails("topic describe Noun", 5);
+    lab.fails("topic describe Noun", exit::NOT_FOUND);
 }
 
 #[test]
 fn a_group_is_changed_moved_and_described_with_its_filter() {
     let lab = Lab::start(&[], 1);
     lab.topic("Orders", 1);
-    lab.fails("group alter billing --retries 1", 5);
+    lab.fails("group alter billing --retries 1", exit::NOT_FOUND);
     lab.ok("group create billing --retries 3");
     lab.ok("group alter billing --set consume.rate=2000 --set consumeBroadcastEnable=false");
     lab.ok("group create billing --set consumeMessageOrderly=false");
@@ -165,7 +168,7 @@ fn a_group_is_changed_moved_and_described_with_its_filter() {
         (&json!([]), &Value::Null)
     );
     assert!(
-        lab.fails("group seek billing --to start", 1)
+        lab.fails("group seek billing --to start", exit::USAGE)
             .contains("--topic")
     );
     lab.ok("topic produce Orders a b");
@@ -185,14 +188,14 @@ fn a_group_is_changed_moved_and_described_with_its_filter() {
         2
     );
 
-    lab.fails("filter describe cheap", 5);
+    lab.fails("filter describe cheap", exit::NOT_FOUND);
     lab.ok("filter create cheap filtersrv/examples/price.wat");
     lab.ok("filter attach cheap -g billing -t Orders");
     let filter = describe(&lab, "filter", "cheap");
     assert_eq!(filter["versions"][0]["version"], 1);
     assert_eq!(filter["attachments"][0]["group"], "billing");
     lab.ok("group delete billing --with-offsets");
-    lab.fails("group describe billing", 5);
+    lab.fails("group describe billing", exit::NOT_FOUND);
 
     lab.ok("group create live");
     let _service = Service::start(&lab, "live", "Orders", Fault::FailsInOrder);
@@ -212,7 +215,7 @@ fn brokers_are_changed_and_one_of_several_clusters_must_be_named() {
     assert_eq!(
         lab.line("cluster alter --set maxMessageSize=200000 --set noSuchKey=1")
             .status,
-        4
+        exit::INCOMPLETE
     );
     assert_eq!(size(), "200000");
     register_ghost_in(
@@ -222,7 +225,7 @@ fn brokers_are_changed_and_one_of_several_clusters_must_be_named() {
         &format!("127.0.0.1:{}", minimq_testkit::ports::free(1)),
     );
     assert!(
-        lab.fails("topic create T", 1)
+        lab.fails("topic create T", exit::USAGE)
             .contains("DefaultCluster or East")
     );
     lab.ok("topic create T -c DefaultCluster");
@@ -239,7 +242,7 @@ fn a_user_is_described_with_its_policies() {
     assert_eq!(user["brokers"][0]["userStatus"], "disable");
     assert_eq!(user["policies"][0]["resource"], "Topic:T");
     ok("user delete app");
-    lab.fails(&format!("user describe app {ROOT}"), 5);
+    lab.fails(&format!("user describe app {ROOT}"), exit::NOT_FOUND);
 }
 
 #[test]
@@ -253,7 +256,7 @@ fn a_user_who_may_not_list_resets_no_settings() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "topics: {T: {}}\ngroups: {G: {}}").unwrap();
     let apply = format!("apply -f {}", file.path().display());
-    for (actions, status) in [("Create", 3), ("Create,Get", 0)] {
+    for (actions, status) in [("Create", exit::REFUSED), ("Create,Get", 0)] {
         let grant = format!(
             "createAcl -b broker-a -s User:app -r Topic:T,Group:G -a {actions} -d Allow {ROOT}"
         );

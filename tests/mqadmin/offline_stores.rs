@@ -6,9 +6,9 @@ use std::path::Path;
 use minimq::Data;
 use serde_json::{Value, json};
 
-use super::support::{Lab, bare, runtime};
+use super::support::{Lab, bare, exit, runtime};
 
-/// Damages the first byte of a body that is stored in the first file of a log.
+/// Damages the first byte of a body that is stored in the first file of a log. Returns its offset.
 pub(crate) fn turn_byte(store: &Path, body: &[u8]) -> usize {
     let file = store.join("commitlog").join(format!("{:020}", 0));
     let bytes = std::fs::read(&file).unwrap();
@@ -38,9 +38,9 @@ fn a_store_is_checked_and_shown_and_damage_is_reported_with_its_offset() {
     }
     let store = data.join("broker-a");
     let dir = store.display().to_string();
-    // A broker has it open.
+    // The broker still has the store open.
     let run = bare(&format!("storeVerify {dir}"));
-    assert_eq!(run.status, 3, "{run:?}");
+    assert_eq!(run.status, exit::REFUSED, "{run:?}");
     assert!(run.err.contains("--while-running"), "{run:?}");
     drop(lab);
 
@@ -82,7 +82,7 @@ fn a_store_is_checked_and_shown_and_damage_is_reported_with_its_offset() {
     std::fs::rename(store.join("commitlog"), &disks[1]).unwrap();
     let run = bare(&format!("storeVerify {dir}"));
     assert!(
-        run.status == 5 && run.err.contains("--commit-log"),
+        run.status == exit::NOT_FOUND && run.err.contains("--commit-log"),
         "{run:?}"
     );
     let elsewhere = format!(
@@ -92,14 +92,17 @@ fn a_store_is_checked_and_shown_and_damage_is_reported_with_its_offset() {
     );
     let run = bare(&format!("storeVerify {elsewhere}"));
     let missing = format!("no folder {}", disks[0].display());
-    assert!(run.status == 5 && run.err.contains(&missing), "{run:?}");
+    assert!(
+        run.status == exit::NOT_FOUND && run.err.contains(&missing),
+        "{run:?}"
+    );
     std::fs::create_dir(&disks[0]).unwrap();
     let run = bare(&format!(
         "storeDump {dir} --commit-log {}",
         disks[0].display()
     ));
     assert!(
-        run.status == 5 && run.err.contains("no file of a log"),
+        run.status == exit::NOT_FOUND && run.err.contains("no file of a log"),
         "{run:?}"
     );
     let run = bare(&format!("storeVerify {elsewhere}, -o json"));
@@ -108,12 +111,12 @@ fn a_store_is_checked_and_shown_and_damage_is_reported_with_its_offset() {
     assert_eq!(run.out.lines().count(), 3, "{run:?}");
     std::fs::rename(&disks[1], store.join("commitlog")).unwrap();
 
-    // Files for which a start is refused.
+    // A broker refuses to start with this content in any of these files.
     for name in ["epochs", "damaged", "unrepaired", "commitlog.unfinished"] {
         std::fs::write(store.join(name), "1\t2\nsum\t00000000\n").unwrap();
         let run = bare(&format!("storeVerify {dir}"));
         assert!(
-            run.status == 4 && run.out.contains(&format!("no start: {dir}")),
+            run.status == exit::INCOMPLETE && run.out.contains(&format!("no start: {dir}")),
             "{name}: {run:?}"
         );
         std::fs::remove_file(store.join(name)).unwrap();
@@ -122,13 +125,13 @@ fn a_store_is_checked_and_shown_and_damage_is_reported_with_its_offset() {
     let place = records[1]["commitLogOffset"].as_u64().unwrap();
     turn_byte(&store, b"second-body");
     let run = bare(&format!("storeVerify {dir}"));
-    assert_eq!(run.status, 4, "{run:?}");
+    assert_eq!(run.status, exit::INCOMPLETE, "{run:?}");
     assert!(
         run.out.contains("damaged: ") && run.out.contains(&place.to_string()),
         "{run:?}"
     );
     let run = bare(&format!("storeDump {dir} -t Stored"));
-    assert_eq!(run.status, 4, "{run:?}");
+    assert_eq!(run.status, exit::INCOMPLETE, "{run:?}");
     assert!(
         !run.out.contains("Xecond-body") && run.out.contains("third-body"),
         "{run:?}"
@@ -138,9 +141,9 @@ fn a_store_is_checked_and_shown_and_damage_is_reported_with_its_offset() {
         "{run:?}"
     );
 
-    assert_eq!(bare("storeVerify /no/such/dir").status, 5);
+    assert_eq!(bare("storeVerify /no/such/dir").status, exit::NOT_FOUND);
     assert_eq!(
         bare(&format!("storeVerify {}", outer.path().display())).status,
-        5
+        exit::NOT_FOUND
     );
 }

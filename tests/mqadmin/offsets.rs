@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::support::{Lab, WAIT, commit, rows};
+use super::support::{Lab, WAIT, commit, exit, rows};
 
 #[test]
 fn offsets_of_a_group_without_members_are_moved() {
@@ -34,6 +34,7 @@ fn offsets_of_a_group_without_members_are_moved() {
         .into_iter()
         .find(|row| row[0] == "broker-a")
         .unwrap();
+    // After the broker and the queue id come the four offsets of the headings above.
     assert_eq!(row, ["broker-a", "0", "3", "1", "0", "0"], "{text}");
     let json = lab.json("skipAccumulatedMessage -g MovedCG -t Moved");
     assert_eq!(json["online"], false);
@@ -56,7 +57,10 @@ fn offsets_of_a_group_without_members_are_moved() {
         let queue = queues.iter().find(|q| q["broker"] == "broker-a").unwrap();
         assert_eq!(queue["rollbackOffset"], expected, "{when}");
     }
-    lab.fails("resetOffsetByTime -g MovedCG -t NoSuchTopic -s now", 5);
+    lab.fails(
+        "resetOffsetByTime -g MovedCG -t NoSuchTopic -s now",
+        exit::NOT_FOUND,
+    );
 }
 
 #[test]

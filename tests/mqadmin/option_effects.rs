@@ -2,7 +2,7 @@
 
 use minimq_client::{Client, Filter};
 
-use super::support::{Lab, WAIT, commit, runtime};
+use super::support::{Lab, WAIT, commit, exit, runtime};
 
 #[test]
 fn an_option_without_effect_is_refused() {
@@ -44,7 +44,7 @@ fn an_option_without_effect_is_refused() {
         ("cloneGroupOffset -s G -d G -t T", "-s and -d"),
         ("topicList --credentials x --access-key a", "--credentials"),
     ] {
-        let said = lab.fails(line, 1);
+        let said = lab.fails(line, exit::USAGE);
         assert!(
             said.contains(option) && said.contains("no effect"),
             "{line}: {said}"
@@ -66,7 +66,7 @@ fn stray_words_and_missing_values_are_refused() {
         ("send T x -k --dry-run", "--key needs a value"),
         ("consume T --each body --json", "different forms"),
     ] {
-        let said = lab.fails(line, 1);
+        let said = lab.fails(line, exit::USAGE);
         assert!(said.contains(reason), "{line}: {said}");
     }
 }
@@ -111,7 +111,7 @@ fn changes_of_a_topic_do_what_their_options_say() {
     );
     let run = lab.line("updateTopic -b broker-a -t T -o false");
     assert!(
-        run.status == 4 && run.err.contains("keeps its order"),
+        run.status == exit::INCOMPLETE && run.err.contains("keeps its order"),
         "{run:?}"
     );
     let run = lab.line("updateOrderConf -t T -m put -v broker-z:1;broker-a:8");
@@ -129,12 +129,15 @@ fn changes_of_a_topic_do_what_their_options_say() {
         run.status == 0 && run.err.contains("removes its order configuration"),
         "{run:?}"
     );
-    lab.fails("updateOrderConf -t T -m get", 5);
+    lab.fails("updateOrderConf -t T -m get", exit::NOT_FOUND);
     let wiped = lab.line(&format!("wipeWritePerm -b {} --json", lab.broker(0)));
     assert_eq!(wiped.status, 0, "{wiped:?}");
     let wiped: serde_json::Value = serde_json::from_str(&wiped.out).unwrap();
     assert_ne!(wiped[0]["topics"], 0);
-    lab.fails(&format!("wipeWritePerm -b {}", lab.name_server()), 5);
+    lab.fails(
+        &format!("wipeWritePerm -b {}", lab.name_server()),
+        exit::NOT_FOUND,
+    );
 }
 
 #[test]
@@ -154,9 +157,9 @@ fn a_copy_of_offsets_fails_if_it_would_copy_nothing() {
         lab.line("consumerConnection -g G").status == 0
     });
     let copy = "cloneGroupOffset -s G -d H -t Before";
-    assert!(lab.fails(copy, 5).contains("no offsets"));
+    assert!(lab.fails(copy, exit::NOT_FOUND).contains("no offsets"));
     commit(&lab, "G", "Before", 0);
-    assert!(lab.fails(copy, 3).contains("-o true"));
+    assert!(lab.fails(copy, exit::REFUSED).contains("-o true"));
     lab.ok(&format!("{copy} -o true"));
     runtime.block_on(client.shutdown());
 }
@@ -204,7 +207,10 @@ fn queues_that_no_group_has_read_are_kept() {
     lab.topic("NeverRead", 4);
     lab.ok("send NeverRead x -b broker-a -i 2");
     lab.stored("NeverRead", 1);
-    let error = lab.fails("updateTopic -b broker-a -t NeverRead -r 2 -w 2", 3);
+    let error = lab.fails(
+        "updateTopic -b broker-a -t NeverRead -r 2 -w 2",
+        exit::REFUSED,
+    );
     assert!(error.contains("queue 2 of NeverRead"), "{error}");
     let run = lab.line("updateTopic -b broker-a -t NeverRead -r 3 -w 3");
     assert!(
@@ -218,7 +224,7 @@ fn a_priority_needs_a_topic_that_delivers_by_priority() {
     let lab = Lab::shared();
     lab.topic("NoPriorities", 4);
     for topic in ["NoPriorities", "NoPrioritiesYet"] {
-        let error = lab.fails(&format!("send {topic} x --priority 3"), 1);
+        let error = lab.fails(&format!("send {topic} x --priority 3"), exit::USAGE);
         assert!(error.contains("message.type=PRIORITY"), "{error}");
     }
 }
@@ -229,6 +235,6 @@ fn a_consumer_whose_output_fails_leaves_its_message_to_the_next_run() {
     lab.topic("Unwritten", 1);
     lab.ok("send Unwritten kept -b broker-a");
     let consume = "consume Unwritten -g UnwrittenG -c 1 --idle 20 --each body";
-    lab.fails(&format!("{consume} -f no/such/file"), 5);
+    lab.fails(&format!("{consume} -f no/such/file"), exit::NOT_FOUND);
     assert_eq!(lab.ok(consume), "kept\n");
 }

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::support::{Lab, WAIT, bare, commit, finish, rows, runtime, tool};
+use super::support::{Lab, WAIT, bare, commit, exit, finish, rows, runtime, tool};
 
 #[test]
 fn status_shows_name_servers_brokers_filter_servers_and_groups_on_one_screen() {
@@ -128,10 +128,10 @@ fn tables_for_screens_fit_80_columns() {
     }
 }
 
-fn kinds(lab: &Lab) -> Vec<(String, String)> {
+fn kinds_and_subjects(lab: &Lab) -> Vec<(String, String)> {
     let run = lab.line("clusterDiagnose --output json");
     // If a member joins or leaves during the diagnosis, the command reports that it is incomplete.
-    assert!([0, 4].contains(&run.status), "{run:?}");
+    assert!([0, exit::INCOMPLETE].contains(&run.status), "{run:?}");
     let json: Value = serde_json::from_str(&run.out).unwrap();
     json["findings"]
         .as_array()
@@ -158,7 +158,7 @@ fn problems_of_a_cluster_are_reported_with_reason_and_remedy() {
     lab.topic("Sick", 2);
     let mut found = Vec::new();
     let sound = WAIT.attempt(|| {
-        found = kinds(&lab);
+        found = kinds_and_subjects(&lab);
         found.is_empty().then_some(())
     });
     assert!(sound.is_some(), "in a sound cluster: {found:?}");
@@ -188,7 +188,7 @@ fn problems_of_a_cluster_are_reported_with_reason_and_remedy() {
     let free = minimq_testkit::ports::unused_address();
     super::support::register_ghost(&lab, "broker-z", &free.to_string());
     let found = WAIT.until("all findings", || {
-        let found = kinds(&lab);
+        let found = kinds_and_subjects(&lab);
         let has = |kind: &str, part: &str| {
             found
                 .iter()
@@ -225,7 +225,7 @@ fn a_name_server_that_is_away_is_told() {
         "{run:?}"
     );
     let run = finish(tool().args(["status", "-n", &servers]));
-    assert_eq!(run.status, 4, "{run:?}");
+    assert_eq!(run.status, exit::INCOMPLETE, "{run:?}");
     assert!(
         run.out.contains("AWAY") && run.err.contains("127.0.0.1:1"),
         "{run:?}"
@@ -252,7 +252,7 @@ fn settings_of_a_file_and_of_a_running_cluster_are_checked() {
     let shown = file.display();
     std::fs::write(&file, "brokerName=broker-a\nlistenPort=abc\n").unwrap();
     let run = bare(&format!("configCheck {shown}"));
-    assert_eq!(run.status, 3, "{run:?}");
+    assert_eq!(run.status, exit::REFUSED, "{run:?}");
     assert!(
         run.err.contains("listenPort") && run.err.contains("abc") && run.err.contains("2"),
         "{run:?}"
@@ -266,15 +266,15 @@ fn settings_of_a_file_and_of_a_running_cluster_are_checked() {
     );
     std::fs::write(&file, "kvConfigPath=/tmp/x\nlistenPort=xyz\n").unwrap();
     let run = bare(&format!("configCheck {shown} --role namesrv"));
-    assert_eq!(run.status, 3, "{run:?}");
+    assert_eq!(run.status, exit::REFUSED, "{run:?}");
     assert!(
         run.err.contains("mqnamesrv") && run.err.contains("xyz"),
         "{run:?}"
     );
-    assert_eq!(bare("configCheck /no/such/file").status, 5);
+    assert_eq!(bare("configCheck /no/such/file").status, exit::NOT_FOUND);
     assert_eq!(
         bare(&format!("configCheck {shown} --role nobody")).status,
-        1
+        exit::USAGE
     );
 }
 
@@ -358,6 +358,6 @@ fn shells_get_their_completion() {
         }
     }
     let run = bare("completion tcsh");
-    assert_eq!(run.status, 1);
+    assert_eq!(run.status, exit::USAGE);
     assert!(run.err.contains("bash, zsh or fish"), "{run:?}");
 }

@@ -1,8 +1,9 @@
 //! Figures, probes and exports.
 
+use minimq_protocol::perm;
 use serde_json::{Value, json};
 
-use super::support::{Lab, WAIT, rows};
+use super::support::{Lab, WAIT, exit, rows};
 
 #[test]
 fn rates_of_topics_and_groups_are_shown() {
@@ -96,7 +97,7 @@ fn probes_send_and_measure() {
     );
     let log = lab.ok("clusterRT -a 1 -p true -m room-1 -i 0 --times 1");
     assert!(log.contains("|room-1|DefaultCluster|broker-a|"), "{log}");
-    lab.fails("checkMsgSendRT -t Probed --dry-run", 1);
+    lab.fails("checkMsgSendRT -t Probed --dry-run", exit::USAGE);
 }
 
 #[test]
@@ -114,7 +115,10 @@ fn topics_groups_settings_and_figures_are_exported() {
     let metadata = read("metadata.json");
     // The numbers of both brokers are added up.
     assert_eq!(metadata["topicConfigTable"]["Exported"]["readQueueNums"], 6);
-    assert_eq!(metadata["topicConfigTable"]["Exported"]["perm"], 6);
+    assert_eq!(
+        metadata["topicConfigTable"]["Exported"]["perm"],
+        perm::READ | perm::WRITE
+    );
     assert_eq!(
         metadata["subscriptionGroupTable"]["ExportedCG"]["retryQueueNums"],
         4

@@ -42,6 +42,7 @@ fn each_loss_is_recovered_as_the_page_says() {
     let keys = format!("listenPort={}{KEYS}", ports::for_broker());
     std::fs::write(folder.path().join("broker.conf"), keys).unwrap();
     let programs = Path::new(env!("CARGO_BIN_EXE_mqadmin")).parent().unwrap();
+    // `s3_server` gives two ports each to S3, the master, the volume server and the filer, in this order.
     let filer = format!("http://127.0.0.1:{}", s3_port + 6);
     let output = Command::new("bash")
         .args(["-c", script])

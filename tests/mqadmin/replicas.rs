@@ -15,14 +15,13 @@ use minimq_testkit::ports;
 use serde_json::Value;
 
 use super::json_shapes::{Seen, Shapes};
-use super::support::{Lab, WAIT, bare, runtime};
+use super::support::{Lab, WAIT, bare, exit, runtime};
 
 pub(super) fn lab(builder: ClusterBuilder) -> Lab {
     let cluster = runtime().block_on(builder.start()).unwrap();
     Lab { cluster }
 }
 
-/// The findings of these kinds, without their addresses.
 fn findings(lab: &Lab, kinds: &[&str]) -> Vec<Value> {
     let told = lab.json("clusterDiagnose");
     let all = told["findings"].as_array().unwrap().iter();
@@ -61,7 +60,7 @@ fn every_command_shows_a_slave_that_keeps_up() {
     let text = lab.ok(&format!("haStatus -b {slave}"));
     assert!(text.contains("#Diff\t0"), "{text}");
 
-    // The send is answered when the slave has the message.
+    // A synchronous master answers a send only when the slave has the message.
     let settings = lab.json("getBrokerConfig -b broker-a");
     assert_eq!(settings[lab.broker(0)]["brokerRole"], "SYNC_MASTER");
 
@@ -207,7 +206,7 @@ fn masters_and_in_sync_sets_are_shown_as_the_name_servers_agree_on_them() {
     let json: Value = serde_json::from_str(&json.out).unwrap();
     assert_eq!(json["broker-a"]["masterBrokerId"], 0, "{json}");
     let unknown = bare(&format!("getSyncStateSet -n {addr} -b broker-x"));
-    assert_eq!(unknown.status, 5, "{unknown:?}");
+    assert_eq!(unknown.status, exit::NOT_FOUND, "{unknown:?}");
     runtime.block_on(server.stop(Duration::ZERO));
 }
 
@@ -231,6 +230,6 @@ fn a_dry_run_of_an_election_waits_for_no_new_master() {
         lab.ok(&format!("{as_five} -c DefaultCluster -b {id}"))
             .contains(&format!("brokerId={id}"))
     );
-    lab.fails(&format!("{as_five} -c Other -b {id}"), 5);
-    lab.fails(&format!("{as_five} -b 99"), 5);
+    lab.fails(&format!("{as_five} -c Other -b {id}"), exit::NOT_FOUND);
+    lab.fails(&format!("{as_five} -b 99"), exit::NOT_FOUND);
 }

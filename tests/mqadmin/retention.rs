@@ -6,7 +6,7 @@ use minimq::ClusterBuilder;
 use serde_json::Value;
 
 use super::backup::{bodies, fill, plain, start};
-use super::support::{Lab, WAIT, bare, commit};
+use super::support::{Lab, WAIT, bare, commit, exit};
 
 /// A broker whose topic T has the message `old` in the archive, and still in its log.
 pub(crate) fn with_archive(data: &Path) -> Lab {
@@ -50,7 +50,7 @@ pub(super) fn until_archived(lab: &Lab, messages: i64) {
     });
 }
 
-/// Lets the log drop all that T has.
+/// Fills and deletes log files until the messages of T are only in the archive.
 pub(crate) fn leave_the_disk(lab: &Lab) {
     lab.topic("Filler", 1);
     fill(lab, "Filler", 4);
@@ -105,7 +105,7 @@ fn a_time_is_given_as_people_type_it_and_should_be_the_same_on_all_brokers() {
         "soon",
         "99999999999999999999",
     ] {
-        let told = lab.fails(&format!("{update}={wrong}"), 1);
+        let told = lab.fails(&format!("{update}={wrong}"), exit::USAGE);
         assert!(told.contains(&format!("reserve.time is {wrong}")), "{told}");
     }
     let found = diagnosis(&lab);
@@ -128,11 +128,11 @@ fn a_purge_reaches_the_brokers_that_have_the_topic() {
     lab.ok("purgeTopic -t T --dry-run");
     lab.ok("purgeTopic -t T --before -1h");
     for (wrong, status) in [
-        ("-t T --before 7d", 1),
-        ("-t T --before -1", 1),
-        ("-t Unknown", 5),
-        ("-t T -c Unknown", 5),
-        ("-t TBW102", 3),
+        ("-t T --before 7d", exit::USAGE),
+        ("-t T --before -1", exit::USAGE),
+        ("-t Unknown", exit::NOT_FOUND),
+        ("-t T -c Unknown", exit::NOT_FOUND),
+        ("-t TBW102", exit::REFUSED),
     ] {
         lab.fails(&format!("purgeTopic {wrong}"), status);
     }
@@ -220,7 +220,7 @@ fn an_outage_shows_in_the_status_the_diagnosis_and_the_metrics() {
 
     std::fs::rename(&archive, &away).unwrap();
     let deleted = lab.line("deleteTopic -c DefaultCluster -t T");
-    assert_eq!(deleted.status, 4);
+    assert_eq!(deleted.status, exit::INCOMPLETE);
     assert!(deleted.err.contains("the archive does not know that yet"));
 }
 
@@ -233,10 +233,10 @@ fn a_damaged_segment_is_named_and_can_be_given_up() {
     leave_the_disk(&lab);
     assert_eq!(lab.json("archiveVerify")[0]["messages"], 2);
     let first = &segments(data.path())[0];
-    let is_named = || {
+    let assert_verify_names_it = || {
         let run = lab.line("archiveVerify -t T");
         assert!(
-            run.status == 4
+            run.status == exit::INCOMPLETE
                 && run
                     .out
                     .contains(first.file_name().unwrap().to_str().unwrap()),
@@ -244,11 +244,12 @@ fn a_damaged_segment_is_named_and_can_be_given_up() {
         );
     };
     let mut bytes = std::fs::read(first).unwrap();
-    bytes[40] ^= 1;
+    let after_the_signature = 40;
+    bytes[after_the_signature] ^= 1;
     std::fs::write(first, bytes).unwrap();
-    is_named();
+    assert_verify_names_it();
     std::fs::remove_file(first).unwrap();
-    is_named();
+    assert_verify_names_it();
     let adopted = lab.line("archiveAdopt -b broker-a");
     assert!(
         adopted.status == 0
@@ -259,7 +260,7 @@ fn a_damaged_segment_is_named_and_can_be_given_up() {
     assert_eq!(status(&lab)["topics"][0]["lostMessages"], 1);
     assert_eq!(lab.json("archiveVerify")[0]["sound"], true);
     assert_eq!(bodies(&lab, "T"), [(1, "sound".to_owned())]);
-    lab.fails("archiveVerify -b broker-a -t Unknown", 5);
+    lab.fails("archiveVerify -b broker-a -t Unknown", exit::NOT_FOUND);
 }
 
 #[test]
@@ -270,6 +271,7 @@ fn a_restored_broker_deletes_orphans_only_after_an_adoption() {
     let lab = with_archive(&old);
     lab.ok(&format!("backup {} -b broker-a", path("backup")));
     drop(lab);
+    // A temporary file that an interrupted write would leave behind.
     let orphan = old.join("archive/DefaultCluster/broker-a/owner.id.f.tmp");
     std::fs::write(&orphan, "four").unwrap();
     assert_eq!(
@@ -291,7 +293,7 @@ fn a_restored_broker_deletes_orphans_only_after_an_adoption() {
     lab.ok("archiveAdopt -b broker-a --dry-run");
     assert_eq!(status(&lab)["readOnly"], true);
     assert!(
-        lab.fails("archiveClean -b broker-a", 3)
+        lab.fails("archiveClean -b broker-a", exit::REFUSED)
             .contains("archive adopt")
     );
 
@@ -339,10 +341,14 @@ fn neither_an_import_nor_a_habit_from_kafka_shortens_the_time() {
         "importMetadata {folder}/metadata.json -c DefaultCluster"
     ));
     assert!(
-        run.status == 4 && run.err.contains("kept for 36500 days"),
+        run.status == exit::INCOMPLETE && run.err.contains("kept for 36500 days"),
         "{run:?}"
     );
-    assert!(lab.fails(&format!("{update}=-1"), 1).contains("for ever"));
+    assert!(
+        lab.fails(&format!("{update}=-1"), exit::USAGE)
+            .contains("for ever")
+    );
+    // Still 36,500 days.
     assert_eq!(status(&lab)["topics"][0]["hours"], 876_000);
 }
 

@@ -1,6 +1,6 @@
 //! The options that the tool of RocketMQ 5.5 has added to older commands.
 
-use super::support::{Lab, WAIT, commit, register_ghost_in};
+use super::support::{Lab, WAIT, commit, exit, register_ghost_in};
 
 fn length(list: &serde_json::Value) -> usize {
     list.as_array().unwrap().len()
@@ -24,7 +24,7 @@ fn a_cluster_narrows_a_command_to_its_brokers() {
         WAIT.until(&line, || {
             lab.line(&format!("{line} -c DefaultCluster")).status == 0
         });
-        lab.fails(&format!("{line} -c Other"), 5);
+        lab.fails(&format!("{line} -c Other"), exit::NOT_FOUND);
     }
     assert_eq!(length(&lab.json("clusterList -c DefaultCluster")), 1);
     for (cluster, queues) in [("DefaultCluster", 1), ("Other", 0)] {
@@ -56,6 +56,7 @@ fn a_group_is_shown_in_one_topic_and_reset_in_one_queue() {
     lab.stored("T", 4);
     join(&lab, &["T", "U"]);
     let reset = "resetOffsetByTime -g G -t T -s now";
+    // Each reset begins at the offsets that the one before has left.
     for (options, lag) in [("-q 0 -o 2", 2), ("-q 0 -f false", 2), ("-q 0", 1), ("", 0)] {
         lab.ok(&format!("{reset} -b {} {options}", lab.broker(0)));
         let progress = lab.json("consumerProgress -g G -t T");
@@ -67,7 +68,10 @@ fn a_group_is_shown_in_one_topic_and_reset_in_one_queue() {
         ("-o 1", "without --queue"),
         ("-b broker-a -q 0 -o 9", "--offset is 9"),
     ] {
-        assert!(lab.fails(&format!("{reset} {options}"), 1).contains(reason));
+        assert!(
+            lab.fails(&format!("{reset} {options}"), exit::USAGE)
+                .contains(reason)
+        );
     }
 }
 
@@ -83,7 +87,7 @@ fn queries_take_a_period_a_limit_and_a_character_set() {
         "queryMsgByKey -t T -k key -p K -b -2h".to_owned(),
     ] {
         WAIT.until(&line, || lab.line(&line).status == 0);
-        lab.fails(&format!("{line} -e -1h"), 5);
+        lab.fails(&format!("{line} -e -1h"), exit::NOT_FOUND);
     }
     let one = lab.line("queryMsgByKey -t T -k key -m 1");
     assert_eq!(super::support::rows(&one.out).len(), 1);
@@ -97,7 +101,7 @@ fn queries_take_a_period_a_limit_and_a_character_set() {
         ("printMsg -t T -l Parent", "light message queues"),
         ("cleanBrokerMetadata -bn broker-a -b 1 -l", "stop it"),
     ] {
-        assert!(lab.fails(line, 1).contains(remedy), "{line}");
+        assert!(lab.fails(line, exit::USAGE).contains(remedy), "{line}");
     }
 }
 

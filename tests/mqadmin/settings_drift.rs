@@ -3,7 +3,7 @@
 use minimq::Role;
 use serde_json::json;
 
-use super::support::{Lab, WAIT, runtime};
+use super::support::{Lab, WAIT, exit, runtime};
 use super::users::{ROOT, with_users};
 
 #[test]
@@ -80,7 +80,7 @@ fn the_diagnosis_names_what_differs_between_sets() {
 #[test]
 fn a_change_that_can_break_the_order_warns() {
     let lab = Lab::start(&[], 2);
-    let has_sets = |count| {
+    let wait_for_sets = |count| {
         WAIT.until("the route", || {
             lab.line("topicRoute -t T")
                 .out
@@ -89,7 +89,7 @@ fn a_change_that_can_break_the_order_warns() {
                 == count
         })
     };
-    let warns = |line: &str| {
+    let assert_warns = |line: &str| {
         let run = lab.line(line);
         assert!(
             run.status == 0 && run.err.contains("warning") && run.err.contains(" order"),
@@ -97,12 +97,12 @@ fn a_change_that_can_break_the_order_warns() {
         );
     };
     lab.ok("updateTopic -b broker-a -t T -a +message.type=FIFO");
-    has_sets(1);
+    wait_for_sets(1);
     lab.send("T", "x", "");
     lab.stored("T", 1);
     lab.ok("updateTopic -b broker-a -t T --patch -a +send.rate=5");
-    warns("updateTopic -c DefaultCluster -t T --patch");
-    has_sets(2);
+    assert_warns("updateTopic -c DefaultCluster -t T --patch");
+    wait_for_sets(2);
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "topics: {T: {queues: 9}}").unwrap();
     for line in [
@@ -112,11 +112,11 @@ fn a_change_that_can_break_the_order_warns() {
         "wipeWritePerm -b broker-a",
         &format!("apply -f {}", file.path().display()),
     ] {
-        warns(&format!("{line} --dry-run"));
+        assert_warns(&format!("{line} --dry-run"));
     }
     lab.ok("updateTopicPerm -c DefaultCluster -t T -p 4");
     lab.ok("updateSubGroup -c DefaultCluster -g G -o true");
-    warns("updateSubGroup -c DefaultCluster -g G -r 3");
+    assert_warns("updateSubGroup -c DefaultCluster -g G -r 3");
 }
 
 #[test]
@@ -136,10 +136,10 @@ fn the_advice_to_repeat_a_command_is_safe() {
     });
     lab.fails(
         "updateTopic -c DefaultCluster -t OnlyB --patch -a +send.rate=1",
-        4,
+        exit::INCOMPLETE,
     );
     let removal = "updateTopic -c DefaultCluster -t T --patch -a -send.rate";
-    assert_eq!(lab.line(removal).status, 4);
+    assert_eq!(lab.line(removal).status, exit::INCOMPLETE);
     let advice = ["skipAccumulatedMessage -g G -t T", "purgeTopic -t T"].map(|line| {
         let said = lab.line(line).err;
         let (_, rest) = said.split_once("Run `mqadmin ").expect(&said);

@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use minimq_protocol::message::body_at;
+
 use super::access::guarded;
 use super::filters::{FAILING, TALKATIVE, modulo};
 use super::offline_stores::turn_byte;
@@ -82,7 +84,7 @@ pub(super) fn filters(lab: &Lab, book: &mut Book, folder: &Path) {
     book.masks.hide(env!("CARGO_BIN_EXE_mqadmin"), "mqadmin");
     let project = folder.join("big-orders");
     let new = format!("filterNew {}", project.display());
-    // Runs twice: once with text output, once with JSON.
+    // Only a dry run can succeed twice, once with text output and once with JSON.
     book.take(Kept::Steady, &[&format!("{new} --dry-run")]);
     std::fs::create_dir(&project).unwrap();
     book.refused(&new);
@@ -162,8 +164,8 @@ pub(super) fn stores(book: &mut Book, store: &Path) {
 /// One byte of a stored message is changed while its broker is stopped.
 pub(super) fn damage(book: &mut Book, data: &Path) {
     let store = data.join("broker-a");
-    // A body begins 88 bytes after its record.
-    let from = turn_byte(&store, b"hello") - 88;
+    let sys_flag = 0;
+    let from = turn_byte(&store, b"hello") - body_at(sys_flag);
     book.not_done(Kept::Loose, &format!("storeVerify {}", store.display()));
     let lab = start(data);
     book.know(&lab);

@@ -11,7 +11,7 @@ use minimq_client::{Client, Filter, Message, OrderedOutcome, StartFrom};
 use super::json_shapes::{Seen, Shapes};
 use super::masks::Masks;
 use super::snapshot_scenes as scenes;
-use super::support::{Lab, Run, WAIT, bare, commit, finish, runtime, tool};
+use super::support::{Lab, Run, WAIT, bare, commit, exit, finish, runtime, tool};
 
 /// The collected output, by command.
 #[derive(Default)]
@@ -78,7 +78,6 @@ impl Book {
         for (addr, name) in brokers {
             self.masks.hide_address(addr, name);
         }
-        // Sorted by port.
         for addr in lab.cluster.filter_servers() {
             self.masks.hide_address(addr, "filter srv");
         }
@@ -137,12 +136,15 @@ impl Book {
     pub(super) fn json(&mut self, words: &[&str]) {
         let words: Vec<&str> = words.iter().copied().chain(["--output", "json"]).collect();
         let run = self.run(&words);
-        assert!([0, 4].contains(&run.status), "{words:?}: {run:?}");
+        assert!(
+            [0, exit::INCOMPLETE].contains(&run.status),
+            "{words:?}: {run:?}"
+        );
         let shapes = Shapes::documented();
         shapes.check(words[0], &run.out, &mut self.seen);
     }
 
-    /// Runs a command that must fail with this status, and records its message.
+    /// Runs a command that must fail, and records its message and status.
     pub(super) fn refused(&mut self, line: &str) {
         self.not_done(Kept::Steady, line);
     }
@@ -308,7 +310,7 @@ fn topics(lab: &Lab, book: &mut Book) {
     }
 }
 
-/// The id of the first message.
+/// Returns the id of the first message.
 fn messages(lab: &Lab, book: &mut Book) -> String {
     // Every message is sent twice: once with text output, once with JSON.
     book.take(
@@ -509,7 +511,7 @@ fn groups(lab: &Lab, book: &mut Book, first: &str) {
     members(lab, book, first);
 }
 
-/// Each of these commands changes what it needs, so text and JSON take turns.
+/// Neither the rewind nor the skip succeeds twice in a row, so they alternate: first with text output, then with JSON.
 fn remedies(lab: &Lab, book: &mut Book) {
     let queue = "-g SnapCG -t SnapR -b broker-a -i 0";
     let rewind = format!("setQueueOffset {queue} --from 1 --to 0");
@@ -521,7 +523,7 @@ fn remedies(lab: &Lab, book: &mut Book) {
     book.refused(&skip);
     json(book, &rewind);
     json(book, &skip);
-    // The message was skipped twice, and has one letter.
+    // The message was skipped twice, but has only one dead letter.
     super::failing_consumer::dead_letters(lab, "SnapCG", 1);
     super::failing_consumer::fill(lab, ("SnapR", "broker-a", 0), "A", &["second"]);
     json(

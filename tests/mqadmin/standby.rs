@@ -124,6 +124,7 @@ fn a_promotion_fences_the_first_site_and_brings_messages_offsets_timers_and_dele
         ["a", "b", "after-the-drill", "after-the-dry-run"]
     );
     assert_eq!(second.json("consumerProgress -g G")["diffTotal"], 3);
+    // The headings and one timer.
     assert_eq!(second.ok("timerList -t T").lines().count(), 2);
     second.topic("Gone", 1);
     second.send("Gone", "new", "");
@@ -228,6 +229,7 @@ fn a_lost_site_needs_force_and_is_fenced_when_it_returns() {
     );
     is_refused(bare(&promote), "add --force");
     let forced = bare(&format!("{promote} --force"));
+    // The commands between backticks: one fences the first site, and one shows what was not copied.
     let advice = Vec::from_iter(forced.out.split('`').skip(1).step_by(2));
     assert_eq!(texts(&sites.start_second(), "T"), ["copied"]);
 
@@ -256,6 +258,7 @@ fn a_standby_that_is_killed_under_load_can_be_promoted_or_continued() {
     for round in 0..3 {
         fill(&sites.first, "T", 6);
         let mut follower = sites.follow();
+        // Each message fills most of a log file, so this file is in the middle of the six new ones.
         let newest = log_file(&sites.copy.join("commitlog.unfinished"), 6 * round + 2);
         WAIT.until("it is writing", || newest.exists());
         follower.kill();

@@ -12,6 +12,15 @@ use super::json_shapes::{Seen, Shapes};
 
 pub(crate) const WAIT: Within = Within::seconds(60);
 
+/// The exit statuses of the tool.
+pub(crate) mod exit {
+    pub(crate) const USAGE: i32 = 1;
+    pub(crate) const UNREACHED: i32 = 2;
+    pub(crate) const REFUSED: i32 = 3;
+    pub(crate) const INCOMPLETE: i32 = 4;
+    pub(crate) const NOT_FOUND: i32 = 5;
+}
+
 #[derive(Debug)]
 pub(crate) struct Run {
     pub(crate) status: i32,
@@ -19,7 +28,7 @@ pub(crate) struct Run {
     pub(crate) err: String,
 }
 
-/// A cluster with two brokers and two filter servers.
+/// A cluster to run the tool with. The shared one has two brokers and two filter servers.
 pub(crate) struct Lab {
     pub(crate) cluster: Cluster,
 }
@@ -41,8 +50,8 @@ pub(crate) fn tool() -> Command {
     }
     // Hides the contexts of whoever runs the tests.
     command.env("XDG_CONFIG_HOME", "/dev/null");
-    // Each run lists the zones in this folder, which takes a tenth of its time with all of them. The tool has its own
-    // copy of the others.
+    // Each run lists the time zones in `TZDIR`, and the whole folder would take a tenth of its time. The tool has its
+    // own copy of the other zones.
     command.env("TZDIR", "/usr/share/zoneinfo/Arctic");
     command.env("TZ", "UTC0").stdin(Stdio::null());
     command
@@ -73,13 +82,13 @@ pub(crate) fn runtime() -> tokio::runtime::Runtime {
 impl Lab {
     /// The shared cluster, or a new one if no test uses it.
     pub(crate) fn shared() -> Arc<Self> {
-        // In this order, the tests that wait for their turns keep the cluster running.
+        // A test holds the cluster before it waits for its turn, so the cluster keeps running between tests.
         let lab = Self::running_or_new();
         turn::take();
         lab
     }
 
-    /// Takes no turn, because tests that have one wait for the lock.
+    /// Must not wait for a turn while it holds the lock, because the tests that have one may be waiting for the lock.
     fn running_or_new() -> Arc<Self> {
         let mut shared = SHARED
             .lock()
@@ -163,7 +172,7 @@ impl Lab {
         run.err
     }
 
-    /// Creates a topic at both brokers, and waits until the name server knows it.
+    /// Creates a topic at all brokers, and waits until the name server knows it.
     pub(crate) fn topic(&self, name: &str, queues: u32) {
         self.ok(&format!(
             "updateTopic -c DefaultCluster -t {name} -r {queues} -w {queues}"
@@ -175,7 +184,7 @@ impl Lab {
         });
     }
 
-    /// Sends one message to a queue of a broker. Returns its unique id.
+    /// Sends one message, with the further options in `rest`. Returns its unique id.
     pub(crate) fn send(&self, topic: &str, body: &str, rest: &str) -> String {
         let sent = self.json(&format!("sendMessage -t {topic} -p {body} {rest}"));
         assert_eq!(sent["status"], "SEND_OK");

@@ -9,8 +9,9 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::tcgetattr;
 
 use minimq::Data;
+use minimq_protocol::perm;
 
-use super::support::{Lab, WAIT, bare, runtime, tool};
+use super::support::{Lab, WAIT, bare, exit, runtime, tool};
 
 /// Runs the tool on a terminal and types an answer. Returns its status and the whole output.
 pub(crate) fn on_terminal(
@@ -55,7 +56,7 @@ fn answered_on_terminal(
     let modes = || tcgetattr(&controller).unwrap().local_modes;
     let before = modes();
     let mut child = command.spawn().unwrap();
-    // This process must close its copy of the terminal.
+    // The command holds the program's side of the terminal open, so the reads below would never end.
     drop(command);
     let mut terminal = std::fs::File::from(controller.try_clone().unwrap());
     let mut answer = Some(answer);
@@ -91,7 +92,7 @@ fn a_dangerous_command_describes_its_effect_and_asks() {
     let line = "deleteTopic -c DefaultCluster -t Asked";
     for answer in ["n\n", "\n", "nonsense\n"] {
         let (status, shown) = on_terminal(lab.name_server(), line, answer, false);
-        assert_eq!(status, 1, "{shown}");
+        assert_eq!(status, exit::USAGE, "{shown}");
         assert!(
             shown.contains("This deletes the topic and all its queues (clusterName=DefaultCluster, topic=Asked). Go \
                             on? [y/N]"),
@@ -99,7 +100,7 @@ fn a_dangerous_command_describes_its_effect_and_asks() {
         );
         assert!(exists());
     }
-    // There is no question in a dry run or without a terminal.
+    // There is no question in a dry run.
     let (status, shown) = on_terminal(lab.name_server(), &format!("{line} --dry-run"), "", false);
     assert!(
         status == 0 && shown.contains("Nothing was changed."),
@@ -128,15 +129,18 @@ fn every_dangerous_command_asks_and_does_nothing_after_no() {
     ] {
         // There is no name server: the question comes before the first request.
         let (status, shown) = on_terminal("127.0.0.1:1", line, "n\n", false);
-        assert_eq!(status, 1, "{line}: {shown}");
+        assert_eq!(status, exit::USAGE, "{line}: {shown}");
         for part in ["This ", "Go on? [y/N]", "not done: ", "--yes", "--dry-run"] {
             assert!(shown.contains(part), "{line}: {part}: {shown}");
         }
         // After the answer yes, the command continues and finds no name server.
         let (status, shown) = on_terminal("127.0.0.1:1", line, "y\n", false);
-        assert_eq!(status, 2, "{line}: {shown}");
+        assert_eq!(status, exit::UNREACHED, "{line}: {shown}");
         let run = lab.line(&format!("{line} --dry-run"));
-        assert!([0, 5].contains(&run.status), "{line}: {run:?}");
+        assert!(
+            [0, exit::NOT_FOUND].contains(&run.status),
+            "{line}: {run:?}"
+        );
         assert!(!run.out.contains("success"), "{line}: {run:?}");
     }
     // The dry run has not changed any permission.
@@ -145,7 +149,7 @@ fn every_dangerous_command_asks_and_does_nothing_after_no() {
     assert!(
         queues
             .iter()
-            .all(|queue| queue["perm"].as_i64().unwrap() & 2 != 0),
+            .all(|queue| queue["perm"].as_i64().unwrap() & i64::from(perm::WRITE) != 0),
         "{routes}"
     );
 }

@@ -3,7 +3,7 @@
 use minimq_common::clock::Clock;
 use serde_json::{Value, json};
 
-use super::support::{Lab, WAIT};
+use super::support::{Lab, WAIT, exit};
 
 fn keys(list: &Value) -> Vec<&str> {
     let rows = list.as_array().unwrap().iter();
@@ -52,15 +52,27 @@ fn messages_wait_at_two_brokers_and_are_recalled_by_key_or_handle() {
     );
     assert_eq!(keys(&listed("")), ["first"]);
     for (line, status, named) in [
-        ("timerRecall -t Timed -k second", 5, "no message"),
-        ("timerRecall -t Timed", 1, "--handle"),
-        ("timerRecall --handle nonsense", 1, "no recall handle"),
-        ("timerList -t NoSuchTimed", 5, "NoSuchTimed"),
-        ("send Timed x --after 90", 1, "90s"),
-        ("send Timed x --after=-5s", 1, "90s"),
-        ("send Timed x --at yesterday", 1, "in the past"),
-        ("send Timed x --after 5s --delay 1", 1, "only one"),
-        ("send Timed x --after 400d", 3, "timerMaxDelaySec"),
+        (
+            "timerRecall -t Timed -k second",
+            exit::NOT_FOUND,
+            "no message",
+        ),
+        ("timerRecall -t Timed", exit::USAGE, "--handle"),
+        (
+            "timerRecall --handle nonsense",
+            exit::USAGE,
+            "no recall handle",
+        ),
+        ("timerList -t NoSuchTimed", exit::NOT_FOUND, "NoSuchTimed"),
+        ("send Timed x --after 90", exit::USAGE, "90s"),
+        ("send Timed x --after=-5s", exit::USAGE, "90s"),
+        ("send Timed x --at yesterday", exit::USAGE, "in the past"),
+        ("send Timed x --after 5s --delay 1", exit::USAGE, "only one"),
+        (
+            "send Timed x --after 400d",
+            exit::REFUSED,
+            "timerMaxDelaySec",
+        ),
     ] {
         let error = lab.fails(line, status);
         assert!(error.contains(named), "{line}: {error}");

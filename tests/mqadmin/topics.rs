@@ -1,8 +1,9 @@
 //! Commands about topics: create, change, show, delete.
 
+use minimq_protocol::code::request;
 use serde_json::json;
 
-use super::support::{Lab, WAIT, bare, rows};
+use super::support::{Lab, WAIT, bare, exit, rows};
 use super::terminal::on_terminal;
 
 #[test]
@@ -137,7 +138,7 @@ fn a_topic_can_be_created_changed_shown_and_deleted() {
         "delete topic [Shown] from cluster [DefaultCluster] success.\ndelete topic [Shown] from NameServer success.\n"
     );
     WAIT.until("the route gone", || {
-        (lab.line("topicRoute -t Shown").status == 5).then_some(())
+        (lab.line("topicRoute -t Shown").status == exit::NOT_FOUND).then_some(())
     });
 }
 
@@ -169,7 +170,7 @@ fn an_ordered_topic_has_an_order_configuration() {
         lab.ok("updateOrderConf -t Ordered -m delete"),
         "delete orderConf success. topic=[Ordered]\n"
     );
-    lab.fails("updateOrderConf -t Ordered -m get", 5);
+    lab.fails("updateOrderConf -t Ordered -m get", exit::NOT_FOUND);
 }
 
 #[test]
@@ -241,15 +242,25 @@ fn a_dry_run_shows_the_requests_and_changes_nothing() {
         .iter()
         .map(|one| (one["addr"].as_str().unwrap(), one["code"].as_i64().unwrap()))
         .collect();
+    let at_broker = i64::from(request::DELETE_TOPIC_IN_BROKER);
+    let at_name_server = i64::from(request::DELETE_TOPIC_IN_NAMESRV);
     // Requests that are sent at the same time are sorted by address.
     assert_eq!(
         sent,
-        [(a.min(b), 215), (a.max(b), 215), (lab.name_server(), 216)]
+        [
+            (a.min(b), at_broker),
+            (a.max(b), at_broker),
+            (lab.name_server(), at_name_server)
+        ]
     );
     let json = lab.json("updateAclConfig -b broker-a -a NeverMadeKey -s very-secret-1 --dry-run");
     assert!(!json.to_string().contains("very-secret-1"), "{json}");
     let json = lab.json("resetOffsetByTime -g G -t TBW102 -s now --dry-run");
-    assert_eq!(json["requests"][0]["code"], 222, "{json}");
+    assert_eq!(
+        json["requests"][0]["code"],
+        request::INVOKE_BROKER_TO_RESET_OFFSET,
+        "{json}"
+    );
     let topics = lab.ok("topicList --all");
     assert!(
         topics.lines().any(|t| t == "TBW102") && !topics.contains("NeverMade"),
@@ -284,7 +295,7 @@ fn a_deletion_that_misses_a_name_server_does_not_report_the_route_as_deleted() {
         "deleteTopic -c DefaultCluster -t Half -n {};{down}",
         lab.name_server()
     ));
-    assert_eq!(run.status, 4, "{run:?}");
+    assert_eq!(run.status, exit::INCOMPLETE, "{run:?}");
     assert!(run.err.contains(&down.to_string()), "{run:?}");
     assert_eq!(
         run.out,

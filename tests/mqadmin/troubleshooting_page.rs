@@ -24,7 +24,7 @@ fn run(lab: &Lab, block: &str) -> Result<String, String> {
 }
 
 /// Repeats a block that changes nothing until it prints all these texts.
-fn shows(lab: &Lab, block: &str, texts: &[&str]) {
+fn wait_for_output(lab: &Lab, block: &str, texts: &[&str]) {
     let mut last = Err(String::new());
     let found = WAIT.attempt(|| {
         last = run(lab, block);
@@ -59,7 +59,7 @@ fn the_commands_of_the_page_have_the_effect_that_it_describes() {
     let service = Service::start(&lab, "billing", "Orders", Fault::FailsInOrder);
 
     let finding = blocks(&page, "text").concat().replace("7F000001…", &id);
-    shows(&lab, diagnose, &["Diff Total", &finding]);
+    wait_for_output(&lab, diagnose, &["Diff Total", &finding]);
     let skipped = run(&lab, skip).unwrap();
     assert!(skipped.contains("bad-price"), "{skipped}");
     service.gets("order-18", 1);
@@ -67,9 +67,9 @@ fn the_commands_of_the_page_have_the_effect_that_it_describes() {
     run(&lab, set).unwrap();
     service.gets("order-2", 2);
 
-    shows(&lab, search, &[&id, "bad-price"]);
+    wait_for_output(&lab, search, &[&id, "bad-price"]);
     let texts = ["bad-price", "billing: DEAD_LETTER", "Pub", "Reminder"];
-    shows(&lab, &format!("id={id}\n{follow}"), &texts);
+    wait_for_output(&lab, &format!("id={id}\n{follow}"), &texts);
 
     fill(&lab, first, "Test", &["bad-test"]);
     fill(&lab, first, "Paid", &["bad-address"]);
@@ -80,7 +80,7 @@ fn the_commands_of_the_page_have_the_effect_that_it_describes() {
         WAIT.until("another dead letter", || lab.line(&line).status == 0);
     }
     dead_letters(&lab, "billing", 3);
-    shows(&lab, list, &["billing  3", &id, "blocked its queue"]);
+    wait_for_output(&lab, list, &["billing  3", &id, "blocked its queue"]);
     service.mend();
     let replayed = run(&lab, replay).unwrap();
     assert!(replayed.ends_with("0 of 0 dead letters.\n"), "{replayed}");

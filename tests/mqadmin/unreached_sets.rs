@@ -3,7 +3,7 @@
 use minimq::Role;
 use minimq_testkit::ports;
 
-use super::support::{Lab, WAIT, commit, runtime};
+use super::support::{Lab, WAIT, commit, exit, runtime};
 
 /// Commands that need the master of each set.
 const FOR_MASTERS: &[&str] = &[
@@ -92,7 +92,9 @@ fn assert_all_name_the_second_set(lab: &Lab, lines: &[&str]) {
             )
         })
         .filter(|(_, run)| {
-            run.status != 4 || !run.err.contains("broker-b") || run.out.contains("from cluster")
+            run.status != exit::INCOMPLETE
+                || !run.err.contains("broker-b")
+                || run.out.contains("from cluster")
         })
         .collect();
     assert!(wrong.is_empty(), "{wrong:#?}");
@@ -112,6 +114,7 @@ fn a_set_without_a_master_is_named() {
 #[test]
 fn a_set_whose_master_does_not_answer_is_named() {
     let lab = two_sets(1);
+    // The master registers the new port at once, but goes on listening on the old one.
     let port = ports::free(1);
     let run = lab.line(&format!(
         "updateBrokerConfig -b broker-b -k listenPort -v {port}"
@@ -121,7 +124,7 @@ fn a_set_whose_master_does_not_answer_is_named() {
         "{run:?}"
     );
     WAIT.until("the new port in the routes", || {
-        lab.line("clusterList").status == 4
+        lab.line("clusterList").status == exit::INCOMPLETE
     });
     assert_all_name_the_second_set(&lab, FOR_MASTERS);
     assert_all_name_the_second_set(&lab, FOR_MEMBERS);
@@ -161,7 +164,7 @@ fn a_set_that_has_left_is_named_until_it_is_back_or_forgotten() {
     );
     let run = lab.line("clusterDiagnose --check");
     assert!(
-        run.status == 4 && run.out.contains("no broker of broker-b"),
+        run.status == exit::INCOMPLETE && run.out.contains("no broker of broker-b"),
         "{run:?}"
     );
 
@@ -179,7 +182,7 @@ fn a_set_that_has_left_is_named_until_it_is_back_or_forgotten() {
 fn a_topic_whose_set_is_down_is_not_reported_as_missing() {
     let lab = two_sets(1);
     lab.ok("topic create Solo -b broker-b");
-    lab.fails("topic consume Typo", 5);
+    lab.fails("topic consume Typo", exit::NOT_FOUND);
     stop_second_master(&lab);
     for line in [
         "topic consume Solo",
@@ -188,14 +191,14 @@ fn a_topic_whose_set_is_down_is_not_reported_as_missing() {
         "topic search Solo -k key",
         "topicRoute -t Solo",
     ] {
-        let said = lab.fails(line, 4);
+        let said = lab.fails(line, exit::INCOMPLETE);
         assert!(
             said.contains("broker-b was not reached") && !said.contains("topic create"),
             "{line}: {said}"
         );
     }
     assert!(
-        lab.fails("backup /dev/null/none", 1)
+        lab.fails("backup /dev/null/none", exit::USAGE)
             .contains("broker-a or broker-b")
     );
 }

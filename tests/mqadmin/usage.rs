@@ -4,7 +4,9 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::support::{Lab, bare, finish, tool};
+use super::support::{Lab, bare, exit, finish, tool};
+
+const STOCK_COMMANDS: usize = 56;
 
 #[test]
 fn the_list_and_the_help_name_every_command_with_an_example() {
@@ -20,7 +22,7 @@ fn the_list_and_the_help_name_every_command_with_an_example() {
         .filter_map(|line| line.strip_prefix("   "))
         .filter_map(|line| line.split_whitespace().next())
         .collect();
-    assert!(names.len() >= 56, "{names:?}");
+    assert!(names.len() >= STOCK_COMMANDS, "{names:?}");
     assert_eq!(bare("help").out, list.out);
     for name in names {
         let help = bare(&format!("help {name}"));
@@ -50,7 +52,7 @@ fn no_command_has_a_description_of_the_stock_tool() {
     let recorded = include_str!("../golden/mqadmin/no-arguments.json");
     let recorded: Value = serde_json::from_str(recorded).unwrap();
     let stock = descriptions(recorded[0]["stdout"].as_str().unwrap());
-    assert_eq!(stock.len(), 56);
+    assert_eq!(stock.len(), STOCK_COMMANDS);
     let list = bare("help").out;
     let ours = descriptions(&list);
     assert!(ours.len() >= stock.len(), "{list}");
@@ -65,7 +67,7 @@ fn no_command_has_a_description_of_the_stock_tool() {
 fn unknown_commands_are_named_with_a_near_one() {
     for line in ["topicRout -t X", "help topicRout"] {
         let run = bare(line);
-        assert_eq!(run.status, 1);
+        assert_eq!(run.status, exit::USAGE);
         assert!(
             run.err
                 .contains("The sub command topicRout not exist. Did you mean topicRoute?"),
@@ -140,7 +142,7 @@ fn a_missing_or_wrong_option_is_named() {
         ("exportMetrics", "--clusterName"),
     ];
     for (line, option) in missing {
-        let err = lab.fails(line, 1);
+        let err = lab.fails(line, exit::USAGE);
         assert!(err.contains(option), "{line}: {err}");
     }
     let neither = [
@@ -156,7 +158,7 @@ fn a_missing_or_wrong_option_is_named() {
         "exportMetadata -f /nowhere",
     ];
     for line in neither {
-        let err = lab.fails(line, 1);
+        let err = lab.fails(line, exit::USAGE);
         assert!(err.contains("-b") && err.contains("-c"), "{line}: {err}");
     }
     let wrong = [
@@ -204,7 +206,7 @@ fn a_missing_or_wrong_option_is_named() {
         } else {
             lab.line(line)
         };
-        assert_eq!(run.status, 1, "{line}: {run:?}");
+        assert_eq!(run.status, exit::USAGE, "{line}: {run:?}");
         assert!(run.err.contains(text), "{line}: {}", run.err);
     }
     // None of them made a topic.
@@ -347,9 +349,9 @@ fn output_to_a_pipe_has_no_colour_and_may_be_closed_early() {
 #[test]
 fn an_error_says_its_code_once_and_names_our_own_page() {
     let lab = Lab::shared();
-    let said = lab.fails("updateNamesrvConfig -k kvConfigPath -v x", 3);
+    let said = lab.fails("updateNamesrvConfig -k kvConfigPath -v x", exit::REFUSED);
     assert_eq!(said.to_lowercase().matches("code").count(), 1, "{said}");
-    let said = lab.fails("topicRoute -t NoSuchTopic", 5);
+    let said = lab.fails("topicRoute -t NoSuchTopic", exit::NOT_FOUND);
     let page = "docs/reference/errors.md";
     assert!(
         said.contains(page) && !said.contains("apache.org"),

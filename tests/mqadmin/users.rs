@@ -7,7 +7,7 @@ use std::process::Command;
 use minimq::Role;
 use minimq_testkit::Program;
 
-use super::support::{Lab, WAIT, bare, finish, rows, runtime};
+use super::support::{Lab, WAIT, bare, exit, finish, rows, runtime};
 use crate::broker_process::start_broker;
 use crate::readme::blocks;
 use crate::safe_start::files;
@@ -68,7 +68,7 @@ fn an_election_warns_about_users_that_the_new_master_lacks() {
         run("createUser -b broker-a -u shared -p shared-hidden").status == 0
             && run("clusterList").out.contains(slave)
     });
-    // The slave can no longer write its users.
+    // The users are written to a temporary file first. A folder with its name makes each write at the slave fail.
     std::fs::create_dir(config_folder(&lab, slave).join("users.json.tmp")).unwrap();
     run("createUser -b broker-a -u app -p app-hidden");
     let election = run(&format!("electMaster -b {slave} --dry-run"));
@@ -110,6 +110,7 @@ fn a_copy_is_one_change_and_a_replaced_entry_is_named() {
             .matches(word)
             .count()
     };
+    // `users.json.bak` is the file before the last write. It has neither of the two, so one write has added both.
     for (command, word) in [("copyUser", "shop"), ("copyAcl", "Salaries")] {
         assert_eq!(warnings(&format!("{command} -f broker-a -t broker-b")), "");
         assert_eq!(
@@ -129,7 +130,7 @@ fn a_copy_is_one_change_and_a_replaced_entry_is_named() {
         );
     }
     let copy = format!("copyUser -f broker-a -t broker-a {ROOT}");
-    assert!(lab.fails(&copy, 1).contains("no effect"));
+    assert!(lab.fails(&copy, exit::USAGE).contains("no effect"));
 }
 
 #[test]
@@ -161,7 +162,10 @@ fn slaves_get_every_change_and_pass_theirs_to_the_master() {
         "deleteUser -u User:app",
         "deleteAcl -s User:app -r Topic:ord*",
     ] {
-        let said = lab.fails(&format!("{misspelt} -c DefaultCluster {ROOT}"), 5);
+        let said = lab.fails(
+            &format!("{misspelt} -c DefaultCluster {ROOT}"),
+            exit::NOT_FOUND,
+        );
         assert!(said.contains("nothing is deleted"), "{said}");
     }
 
@@ -175,7 +179,7 @@ fn slaves_get_every_change_and_pass_theirs_to_the_master() {
 fn the_steps_of_the_manual_work_as_typed() {
     let page = include_str!("../../docs/operate/secure.md");
     let [keys] = <[String; 1]>::try_from(blocks(page, "properties")).unwrap();
-    // The page begins with nodes, whose operator has signed in already.
+    // The page signs in only in its last block, which therefore has to run first.
     let mut steps = blocks(page, "sh");
     steps.rotate_right(1);
     let keys: Vec<_> = keys
@@ -243,7 +247,8 @@ fn the_audit_log_has_refusals_and_changes_and_only_the_file_of_users_has_passwor
             assert_eq!(audit_lines(&log, &parts), 1, "{parts:?}: {log}");
         }
         assert_eq!(audit_lines(&log, &["AUTH_LIST_USER"]), 0);
-        // Each refusal has a line or is counted in one, wherever a period ends.
+        // Ten equal refusals in 10 s get a line each, and the other two share a line with `repeated=2`. If a window of
+        // 10 s ends in between, they are split differently, but the sum is the same.
         let refusals = audit_lines(
             &log,
             &[

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::failing_consumer::{Fault, Service, dead_letters, fill};
-use super::support::{Lab, WAIT, bare, runtime};
+use super::support::{Lab, WAIT, bare, exit, runtime};
 use super::terminal::on_terminal;
 use super::users::with_users;
 
@@ -25,7 +25,7 @@ const JARGON: &[&str] = &[
     "Exception",
 ];
 
-/// Parts of real names, and of values that users type into a broker's file.
+/// Upper-case words that may be shown: parts of real names, and of values that users type into a broker's file.
 const NAMES: &[&str] = &["RMQ_SYS_", "MQADMIN_", "SYNC_MASTER", "SYNC_FLUSH"];
 
 /// Every `NOUN VERB` of the help.
@@ -48,6 +48,7 @@ fn typed(lab: &Lab, line: &str) -> (i32, String) {
     let (status, shown) = on_terminal(lab.name_server(), line, "y\n", true);
     let lines = shown
         .lines()
+        // This escape sequence erases the line.
         .filter_map(|line| line.rsplit("\x1b[2K").next());
     (status, Vec::from_iter(lines).join("\n"))
 }
@@ -243,7 +244,7 @@ fn tags_and_last_select_the_same_messages_in_every_verb_and_bodies_come_first() 
             .unwrap()
             .starts_with("MSGID: ")
     );
-    lab.fails("topic consume Lasting --last 1 -g G", 1);
+    lab.fails("topic consume Lasting --last 1 -g G", exit::USAGE);
 }
 
 #[test]
@@ -265,11 +266,11 @@ fn times_take_units() {
         "is a delay level",
     );
     assert_has(
-        &lab.fails("topic produce Units x --delay soon", 1),
+        &lab.fails("topic produce Units x --delay soon", exit::USAGE),
         "such as 10m",
     );
     assert_has(
-        &lab.fails("cluster wait --brokers 99 --wait 100ms", 3),
+        &lab.fails("cluster wait --brokers 99 --wait 100ms", exit::REFUSED),
         "after 0.1 s",
     );
 }
@@ -297,6 +298,7 @@ fn produce_names_a_new_topic_shows_progress_and_measures() {
         "{measured}"
     );
     lab.stored("T", 303);
+    // Ten bytes and a newline.
     assert_eq!(lab.ok("topic consume T --last 1 --each body").len(), 11);
     for wrong in [
         "--size 5",
@@ -304,7 +306,7 @@ fn produce_names_a_new_topic_shows_progress_and_measures() {
         "--count 2 -f x",
         "--count 0",
     ] {
-        lab.fails(&format!("topic produce T {wrong}"), 1);
+        lab.fails(&format!("topic produce T {wrong}"), exit::USAGE);
     }
 }
 
@@ -324,7 +326,7 @@ fn a_question_comes_after_the_checks() {
     lab.ok("topic produce T kept");
     for line in ["topic purge T", "topic delete T"] {
         let (status, shown) = on_terminal(lab.name_server(), line, "n\n", true);
-        assert!(status == 1 && shown.contains("Go on?"), "{shown}");
+        assert!(status == exit::USAGE && shown.contains("Go on?"), "{shown}");
     }
     assert_eq!(lab.ok("topic consume T --each body"), "kept\n");
 }
@@ -360,7 +362,10 @@ fn errors_are_plain_sentences_on_a_terminal() {
         let (_, shown) = typed(lab, line);
         assert_has(&shown, sentence);
     }
-    assert_has(&open.fails("topic consume Nope", 5), "(CODE: 17)");
+    assert_has(
+        &open.fails("topic consume Nope", exit::NOT_FOUND),
+        "(CODE: 17)",
+    );
 }
 
 #[test]

@@ -6,7 +6,7 @@ use minimq_protocol::body::FilterAttachment;
 use serde_json::json;
 
 use super::deployed_filters::DIVISIBLE;
-use super::support::{Lab, WAIT, bare, runtime};
+use super::support::{Lab, WAIT, bare, exit, runtime};
 
 /// Without blanks, so that it is one word of a line.
 const LARGE: &str = "($.order.total>100)AND($.country)IN('DE','FR')";
@@ -304,6 +304,7 @@ fn mismatches_are_shown_before_and_after_the_attachment() {
             .out
             .contains("CAST($.total AS NUMBER)")
     };
+    // The warning needs 20 evaluated messages, of which more than half have the wrong type.
     assert!(!warns(), "three messages are too few");
     let bodies = [r#"{"total":"1"}"#; 9].join(" ") + " " + &[NUMBER_TOTAL; 9].join(" ");
     lab.ok(&format!("topic produce T {bodies}"));
@@ -331,6 +332,7 @@ fn the_trial_and_the_warning_follow_a_producer_that_changes_its_format() {
         vec![r#"{"total":1}"#.to_owned()],
     ];
     let lab = lab_with(&bodies.concat());
+    // The trial reads the newest 1,000 messages.
     let trial = &lab.json("filterAttach -g G -t T --where $.total<100")["trial"];
     assert_eq!(
         [
@@ -399,7 +401,7 @@ fn a_group_that_has_only_a_filter_is_described_on_a_terminal() {
     let (status, text) =
         super::terminal::on_terminal(lab.name_server(), "group describe new", "", true);
     assert!(status == 0 && text.contains(LARGE), "{text}");
-    lab.fails("group describe new", 5);
+    lab.fails("group describe new", exit::NOT_FOUND);
     let unknown = lab.line("group describe other");
     assert!(unknown.err.contains("no group other"), "{}", unknown.err);
 }

@@ -18,7 +18,7 @@ use tempfile::{TempDir, tempdir};
 use tokio::task::JoinSet;
 
 use super::consensus::{elect_first, leader, peers, report, start, start_all, told};
-use super::faults::{begin, log_has, start_faulty};
+use super::faults::{begin_fault, log_has, start_faulty};
 use super::harness::{Broker, NameServer, PATIENCE, WAIT};
 
 const CLUSTER: &str = "DefaultCluster";
@@ -309,9 +309,10 @@ async fn a_master_is_replaced_beside_a_full_catalog_a_flood_of_changes_and_200_p
     assert!(revision > first.revision && load.try_join_next().is_none());
 }
 
-/// Removes the last record of a log, which says what is committed and is not synced.
+/// Kills a name server, and removes its log's last record, as a power cut may. That record says what is committed, and
+/// is not synced.
 fn cut_power(server: NameServer, id: usize) -> TempDir {
-    const HEAD_LEN: usize = 20;
+    const RECORD_HEADER_LEN: usize = 20;
     drop(server.program);
     let path = log_file(&server.folder, id);
     let log = std::fs::read(&path).unwrap();
@@ -322,7 +323,7 @@ fn cut_power(server: NameServer, id: usize) -> TempDir {
     };
     let committed = last(br#"{"Committed""#);
     assert!(committed > last(br#"{"Entry""#));
-    std::fs::write(&path, &log[..committed - HEAD_LEN]).unwrap();
+    std::fs::write(&path, &log[..committed - RECORD_HEADER_LEN]).unwrap();
     server.folder
 }
 
@@ -344,9 +345,9 @@ async fn after_a_power_cut_the_leader_shows_no_old_revision() {
     servers.truncate(1);
     let after_cut = cut_power(servers.remove(0), leading);
 
-    // This follower confirms the lead long before it has the last entry.
+    // With its slow disk, this follower confirms the leader long before it has the last entry.
     let follower = start_faulty(folder, &list, lagging as u64, &addrs[lagging]);
-    begin(&follower, "sluggish");
+    begin_fault(&follower, "sluggish");
     let _leader = start(after_cut, &list, leading as u64, &lead);
     let status = client_as(&addrs, None)
         .status(&StatusQuery::default())
@@ -361,7 +362,7 @@ async fn a_change_that_timed_out_says_that_it_may_take_effect() {
     let server = start_faulty(tempdir().unwrap(), &list, 0, &addrs[0]);
     let client = client(&addrs);
     init(&client, 0).await.unwrap();
-    begin(&server, "stuck");
+    begin_fault(&server, "stuck");
     let refusal = set(&client, "key", "late").await.unwrap_err();
     assert!(
         refusal.reason == Reason::Uncertain && refusal.remark.contains("may still take effect"),

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 use super::harness::{Broker, NameServer, WAIT, program, with_fields};
 
-/// `controllerDLegerPeers` for free ports.
+/// `controllerDLegerPeers` for free ports, and the addresses in it.
 pub(super) fn peers(ids: &[u64]) -> (String, Vec<String>) {
     let first = ports::free(u16::try_from(ids.len()).unwrap());
     let addrs = (first..)
@@ -40,7 +40,7 @@ pub(super) fn start_all(list: &str, addrs: &[String]) -> Vec<NameServer> {
     (0..).zip(addrs).map(one).collect()
 }
 
-/// The address of the leader, once all of these know the same one.
+/// Waits until all of these name the same one of them as the leader. Returns its address.
 pub(super) fn leader(servers: &[NameServer]) -> String {
     WAIT.until("a leader", || {
         let told = servers.iter().map(|server| {
@@ -74,8 +74,8 @@ fn is_diagnosed(server: &NameServer) -> bool {
     String::from_utf8_lossy(&output.stdout).contains(&finding)
 }
 
-/// A broker of the set `broker-a` reports to all of them, as brokers do every second. Gives the epoch and the version
-/// of the in-sync set that they know.
+/// A broker of the set `broker-a` reports to all of them, as brokers do every second. Returns the newest epoch and
+/// version of the in-sync set that they know.
 pub(super) fn report(
     servers: &[NameServer],
     id: i64,
@@ -109,7 +109,7 @@ pub(super) fn report(
     known.max().unwrap()
 }
 
-/// What the leader says about `broker-a`.
+/// Waits for a leader, and returns what it says about `broker-a`.
 pub(super) fn told(servers: &[NameServer]) -> Option<ReplicasInfo> {
     let leader = leader(servers);
     let server = servers
@@ -125,6 +125,7 @@ pub(super) fn told(servers: &[NameServer]) -> Option<ReplicasInfo> {
     info.replicas_info_table.remove("broker-a")
 }
 
+/// The ids of the brokers that are in sync, and of the others.
 fn ids(info: &ReplicasInfo) -> (Vec<i64>, Vec<i64>) {
     let ids = |all: &[minimq_protocol::body::ReplicaIdentity]| {
         all.iter().map(|one| one.broker_id).collect()
@@ -201,7 +202,7 @@ fn three_agree_though_one_is_killed_and_all_start_again() {
         assert_eq!((answer.epoch, answer.master_broker_id), (0, None));
     }
 
-    // Without the others the leader shows nothing that may be old.
+    // Without a majority, the leader refuses to answer, because its state may be outdated.
     let last = leader(&servers);
     let mut servers = servers;
     servers.retain(|server| server.addr.to_string() == last);
@@ -236,7 +237,7 @@ fn after_a_restart_a_request_for_a_route_waits_for_the_master() {
     client.send(&route.to_frame());
     leader(std::slice::from_ref(&server));
     assert_eq!(broker.register(&first_master()).code, 0);
-    // It waits for 2.5 s at most.
+    // The request waits only during the first 2.5 s after the start, so a slow run proves nothing.
     let in_time = begun.elapsed().as_millis() < 2_400;
     assert!(client.answer().code == 0 || !in_time);
 }
@@ -326,7 +327,7 @@ fn formed_group() -> (String, Vec<String>, Vec<NameServer>) {
 }
 
 /// Waits until the name server at this index has begun a new log and has its vote. Returns its id in Raft.
-fn rejoined(servers: &[NameServer], index: usize, cause: &str) -> String {
+fn wait_until_rejoined(servers: &[NameServer], index: usize, cause: &str) -> String {
     servers[index]
         .program
         .wait_for_output(&format!("n{index} {cause}"));
@@ -338,11 +339,11 @@ fn rejoined(servers: &[NameServer], index: usize, cause: &str) -> String {
             .count()
             == 2
     });
-    admitted(servers, index)
+    wait_until_admitted(servers, index)
 }
 
 /// Waits until the name server at this index is one of three members. Returns its id in Raft.
-fn admitted(servers: &[NameServer], index: usize) -> String {
+fn wait_until_admitted(servers: &[NameServer], index: usize) -> String {
     let member = hello(servers, index)["member"].to_string();
     WAIT.until("its vote", || {
         let members = hello(servers, index)["members"].as_object()?.clone();
@@ -354,15 +355,15 @@ fn admitted(servers: &[NameServer], index: usize) -> String {
 #[test]
 fn a_name_server_that_lost_its_store_rejoins_and_its_old_store_is_never_readmitted() {
     let (list, addrs, mut servers) = formed_group();
-    // The first one would begin a new group, if it did not ask the others.
+    // With an empty store, n0 would found a new group if it did not ask the others first.
     let old_store = servers.remove(0).stop();
     servers.insert(0, start(tempfile::tempdir().unwrap(), &list, 0, &addrs[0]));
-    let second = rejoined(&servers, 0, "has lost its store");
+    let second = wait_until_rejoined(&servers, 0, "has lost its store");
     assert_ne!(second, "0");
 
     drop(servers.remove(0));
     servers.insert(0, start(old_store, &list, 0, &addrs[0]));
-    let third = rejoined(&servers, 0, "has the store of a member that was replaced");
+    let third = wait_until_rejoined(&servers, 0, "has the store of a member that was replaced");
     assert!(third != "0" && third != second);
     servers.truncate(2);
     elect_first(&servers);
@@ -382,7 +383,7 @@ fn a_name_server_whose_store_was_restored_rejoins() {
         follower,
         start(folder, &list, follower as u64, &addrs[follower]),
     );
-    rejoined(&servers, follower, "has an older store");
+    wait_until_rejoined(&servers, follower, "has an older store");
     wait_for_election(&servers[follower]);
 }
 
@@ -427,7 +428,7 @@ fn wait_for_election(server: &NameServer) {
 fn a_name_server_follows_a_restored_majority_that_lacks_its_committed_entries() {
     let (list, addrs, mut servers, intact) = restored_majority(0);
     servers.push(start(intact, &list, 2, &addrs[2]));
-    let member = rejoined(&servers, 2, "has committed changes that its leader lacks");
+    let member = wait_until_rejoined(&servers, 2, "has committed changes that its leader lacks");
     assert_eq!(member, "2");
     servers.remove(0);
     elect_first(&servers);
@@ -444,7 +445,7 @@ fn a_restored_name_server_keeps_its_vote_when_it_follows_the_intact_one() {
     let restored = servers.remove(0).stop();
     servers.push(start(restored, &list, 0, &addrs[0]));
     servers.push(start(intact, &list, 2, &addrs[2]));
-    let member = rejoined(&servers, 0, "has committed changes that its leader lacks");
+    let member = wait_until_rejoined(&servers, 0, "has committed changes that its leader lacks");
     assert_eq!(member, "0");
     wait_for_election(&servers[0]);
 }
@@ -456,10 +457,11 @@ fn log_file(folder: &TempDir, index: usize) -> std::path::PathBuf {
 }
 
 /// Flips a bit in the first record of a stopped name server's log. Returns the file and its content.
-fn damaged_log(folder: &TempDir) -> (std::path::PathBuf, Vec<u8>) {
+fn damage_log(folder: &TempDir) -> (std::path::PathBuf, Vec<u8>) {
     let log = log_file(folder, 0);
     let mut bytes = std::fs::read(&log).unwrap();
-    bytes[30] ^= 1;
+    let in_first_payload = 30;
+    bytes[in_first_payload] ^= 1;
     std::fs::write(&log, &bytes).unwrap();
     (log, bytes)
 }
@@ -468,12 +470,12 @@ fn damaged_log(folder: &TempDir) -> (std::path::PathBuf, Vec<u8>) {
 fn a_name_server_with_a_damaged_log_keeps_the_file_and_rejoins() {
     let (list, addrs, mut servers) = formed_group();
     let folder = servers.remove(0).stop();
-    let (log, bytes) = damaged_log(&folder);
+    let (log, bytes) = damage_log(&folder);
     servers.insert(0, start(folder, &list, 0, &addrs[0]));
     servers[0]
         .program
         .wait_for_output("the Raft log is damaged at byte 0");
-    assert_ne!(admitted(&servers, 0), "0");
+    assert_ne!(wait_until_admitted(&servers, 0), "0");
     assert_eq!(std::fs::read(log.with_extension("corrupt")).unwrap(), bytes);
 }
 
@@ -484,7 +486,7 @@ fn a_damaged_log_without_a_copy_is_not_replaced_by_an_empty_one() {
     let servers = start_all(&alone, &addrs[..1]);
     leader(&servers);
     let folder = servers.into_iter().next().unwrap().stop();
-    let (log, bytes) = damaged_log(&folder);
+    let (log, bytes) = damage_log(&folder);
     let mut refused = spawn_first(&folder, &alone, &addrs[0]);
     assert_eq!(refused.wait().code(), Some(1));
     refused.wait_for_output("no peer to copy it from");
@@ -537,7 +539,7 @@ fn a_name_server_that_was_once_started_alone_elects_nobody_and_stops() {
     );
     let foreign = alone.into_iter().next().unwrap().stop();
 
-    // While the others are away, it may as well be a lone name server that grows.
+    // While the others are away, it cannot be told from a lone name server that is growing to three.
     let mut foreign = [start(foreign, &list, 0, &addrs[0])];
     leader(&foreign);
     assert_refused(&foreign[0], of_real_group);
@@ -609,7 +611,7 @@ fn different_lists_and_two_with_one_id_are_named_and_agree_on_nothing() {
     let one = start(tempfile::tempdir().unwrap(), &list, 0, &addrs[0]);
     let other = format!("{list};n3-127.0.0.1:1");
     let two = start(tempfile::tempdir().unwrap(), &other, 1, &addrs[1]);
-    // It listens elsewhere than the list says, where another one has its id.
+    // A second n0, which does not listen at the address that the list has for n0.
     let twin = start(tempfile::tempdir().unwrap(), &list, 0, "127.0.0.1:0");
     for (server, cause) in [
         (&one, "make it the same everywhere"),
@@ -664,11 +666,11 @@ fn requests_of_strangers_and_large_ones_change_nothing() {
     ] {
         let (code, remark, _) = ask(step, to, store, body);
         assert!(
-            code == 1 && remark.contains(cause),
+            code == response::SYSTEM_ERROR && remark.contains(cause),
             "{step}: {code} {remark}"
         );
     }
-    // It leads on.
+    // It is still the leader.
     report(&servers, 0, (0, 0), None);
     WAIT.until("the broker", || told(&servers));
 }
@@ -699,7 +701,10 @@ fn a_name_server_alone_has_no_new_file_and_does_not_know_the_requests() {
         request::REPORT_MEMBER,
     ];
     for code in codes {
-        assert_eq!(server.peer().call(Command::request(code)).code, 3);
+        assert_eq!(
+            server.peer().call(Command::request(code)).code,
+            response::REQUEST_CODE_NOT_SUPPORTED
+        );
     }
     let files = std::fs::read_dir(server.folder.path()).unwrap();
     let mut names: Vec<_> = files.map(|file| file.unwrap().file_name()).collect();

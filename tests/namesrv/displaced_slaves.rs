@@ -19,6 +19,7 @@ fn member(addr: &str, id: i64) -> Broker {
 fn members_after_failover(meanwhile: impl FnOnce(&mut Peer)) -> BTreeMap<i64, String> {
     let server = NameServer::start(&[]);
     let mut peer = server.peer();
+    // The old master steps down and registers with its successor's id, which the successor then takes back.
     for (addr, id) in [
         (FIRST, 0),
         (SUCCESSOR, 1),

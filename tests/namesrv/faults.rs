@@ -1,4 +1,4 @@
-//! Name servers that agree, on bad disks and with a silent DNS server. A library in `LD_PRELOAD` plays these.
+//! Name servers that agree, on bad disks and with a silent DNS server. A library in `LD_PRELOAD` simulates these.
 
 use std::path::Path;
 
@@ -63,7 +63,7 @@ fn start_all(list: &str, addrs: &[String]) -> Vec<NameServer> {
     let one =
         |(id, addr): (u64, &String)| start_faulty(tempfile::tempdir().unwrap(), list, id, addr);
     let servers: Vec<_> = (0..).zip(addrs).map(one).collect();
-    // All have the members when they have a change that came later.
+    // A log that has this change also has the earlier entry that names the members.
     WAIT.until("a first change", || {
         report(&servers, 1, (0, 0), None);
         let has_it =
@@ -78,7 +78,7 @@ pub(super) fn log_has(home: &Path, id: u64, text: &str) -> bool {
     String::from_utf8_lossy(&log).contains(text)
 }
 
-pub(super) fn begin(server: &NameServer, fault: &str) {
+pub(super) fn begin_fault(server: &NameServer, fault: &str) {
     std::fs::write(server.folder.path().join(fault), "").unwrap();
 }
 
@@ -87,7 +87,9 @@ fn slow_disks_delay_an_election_and_do_not_prevent_it() {
     let (list, addrs) = peers(&[0, 1, 2]);
     let mut servers = start_all(&list, &addrs);
     let first = leader(&servers);
-    servers.iter().for_each(|server| begin(server, "slow"));
+    servers
+        .iter()
+        .for_each(|server| begin_fault(server, "slow"));
     servers.retain(|server| server.addr.to_string() != first);
     WAIT.until("an answer of a new leader", || told(&servers));
 }
@@ -96,7 +98,9 @@ fn slow_disks_delay_an_election_and_do_not_prevent_it() {
 fn a_name_that_does_not_resolve_occupies_one_thread() {
     let (list, addrs) = peers(&[0, 1, 2]);
     let mut servers = start_all(&list.replace("n2-127.0.0.1", "n2-localhost"), &addrs);
-    servers.iter().for_each(|server| begin(server, "silent"));
+    servers
+        .iter()
+        .for_each(|server| begin_fault(server, "silent"));
     servers.truncate(2);
     // The first election of a master takes 5 s, in which n2 is called many times.
     WAIT.until("a master", || report(&servers, 0, (0, 0), None).0 > 0);
@@ -111,7 +115,7 @@ fn a_name_that_does_not_resolve_occupies_one_thread() {
 fn a_name_server_that_cannot_write_its_log_ends_with_the_reason() {
     let (list, addrs) = peers(&[0]);
     let mut servers = start_all(&list, &addrs);
-    begin(&servers[0], "broken");
+    begin_fault(&servers[0], "broken");
     report(&servers, 2, (0, 0), None);
     let program = &mut servers[0].program;
     assert_eq!(program.wait().code(), Some(1));
@@ -136,7 +140,7 @@ fn a_name_server_on_a_full_disk_stops_and_starts_and_goes_on_when_there_is_room(
         })
     };
     for (broker, restarts) in [(2, false), (3, true)] {
-        begin(&servers[0], "full");
+        begin_fault(&servers[0], "full");
         WAIT.until("the name server says that its disk is full", || {
             report(&servers, broker, (0, 0), None);
             let log = servers[0].program.log();
@@ -155,7 +159,9 @@ fn a_name_server_on_a_full_disk_stops_and_starts_and_goes_on_when_there_is_room(
 fn a_change_of_the_members_is_completed_after_a_crash() {
     let (list, addrs) = peers(&[0, 1]);
     let mut alone = start_all(&format!("n0-{}", addrs[0]), &addrs[..1]);
-    begin(&alone[0], "crash");
+    // Raft changes the members in two steps: to both the old and the new ones, and then to the new ones alone. The
+    // fault kills n0 when it writes the second step.
+    begin_fault(&alone[0], "crash");
     let mut first = start_faulty(alone.remove(0).stop(), &list, 0, &addrs[0]);
     let second = start(tempfile::tempdir().unwrap(), &list, 1, &addrs[1]);
     assert!(!first.program.wait().success());

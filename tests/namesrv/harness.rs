@@ -11,7 +11,7 @@ use bytes::Bytes;
 use minimq_protocol::body::{
     DataVersion, Flavour, RegisterBrokerBody, TopicConfig, TopicConfigWrapper, TopicRouteData,
 };
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::{GetRouteInfoRequest, RegisterBrokerRequest};
 use minimq_protocol::{Command, frame};
@@ -22,6 +22,10 @@ use tempfile::TempDir;
 /// Nothing in these tests should take longer.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 pub(crate) const WAIT: Within = Within(PATIENCE);
+
+// Requests of RocketMQ 3.x. In 5.x their codes have another meaning.
+pub(crate) const GET_KV_CONFIG_BY_VALUE: i32 = 217;
+pub(crate) const DELETE_KV_CONFIG_BY_VALUE: i32 = 218;
 
 pub(crate) fn golden(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -138,12 +142,12 @@ impl Peer {
         ))
     }
 
-    /// The route of a topic. `None` if the topic is unknown (17).
+    /// The route of a topic. `None` if the topic is unknown.
     pub(crate) fn route(&mut self, topic: &str) -> Option<TopicRouteData> {
         let answer = self.route_answer(topic);
         match answer.code {
-            0 => Some(TopicRouteData::from_json(&answer.body).unwrap()),
-            17 => None,
+            response::SUCCESS => Some(TopicRouteData::from_json(&answer.body).unwrap()),
+            response::TOPIC_NOT_EXIST => None,
             code => panic!("code {code}: {}", answer.remark()),
         }
     }
@@ -154,6 +158,7 @@ pub(crate) struct Broker {
     pub(crate) cluster: String,
     pub(crate) name: String,
     pub(crate) addr: String,
+    /// The address for replication. By default it is `addr` with a 9 appended.
     pub(crate) ha: String,
     pub(crate) id: i64,
     pub(crate) version: DataVersion,

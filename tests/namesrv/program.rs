@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use minimq_common::memory::Memory;
 use minimq_protocol::Command;
+use minimq_protocol::code::request;
 use minimq_testkit::Signal;
 
 use super::harness::{Broker, NameServer, WAIT, program, with_fields};
@@ -33,7 +34,8 @@ fn the_program_starts_with_the_supplied_file_and_stores_changes_in_it() {
     let path = file.to_str().unwrap();
     let server = NameServer::start_in(folder, &[], &["-c", path]);
     let mut peer = server.peer();
-    let update = Command::request(318).with_body("orderMessageEnable=true");
+    let update =
+        Command::request(request::UPDATE_NAMESRV_CONFIG).with_body("orderMessageEnable=true");
     assert_eq!(peer.call(update).code, 0);
     let changed = std::fs::read_to_string(&file).unwrap();
     assert_eq!(changed, conf() + "orderMessageEnable=true\n");
@@ -169,7 +171,11 @@ fn after_a_signal_open_requests_are_answered_before_the_end() {
         broker = broker.topic(&format!("Topic{topic}"), 4, 4);
     }
     let mut idle = server.peer();
-    assert_eq!(idle.call(Command::request(106)).code, 0);
+    assert_eq!(
+        idle.call(Command::request(request::GET_BROKER_CLUSTER_INFO))
+            .code,
+        0
+    );
     peer.send(&broker.request().to_frame());
     // The registration is running once others see its first topic.
     WAIT.until("the registration to begin", || {
@@ -187,7 +193,10 @@ fn after_a_signal_open_requests_are_answered_before_the_end() {
 fn idle_memory_is_small() {
     let server = NameServer::start(&[]);
     let mut peer = server.peer();
-    peer.call(with_fields(105, &[("topic", "none")]));
+    peer.call(with_fields(
+        request::GET_ROUTEINFO_BY_TOPIC,
+        &[("topic", "none")],
+    ));
     let memory = Memory::of(server.program.pid()).unwrap();
     println!(
         "idle: RssAnon {} KiB, RssFile {} KiB, high water {} KiB",

@@ -10,9 +10,11 @@ use bytes::Bytes;
 use minimq_protocol::body::{
     ClusterInfo, DataVersion, RegisterBrokerBody, TopicConfig, TopicList, TopicRouteData,
 };
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::RegisterBrokerRequest;
 use minimq_protocol::json::{Value, read};
+use minimq_protocol::sys_flag::topic::{UNIT, UNIT_SUB};
+use minimq_protocol::version::{V4_2_0_SNAPSHOT, V4_9_8};
 use minimq_protocol::{Command, SerializeType, frame};
 use serde_json::Value as Index;
 
@@ -39,10 +41,10 @@ struct Recorded {
 fn recorded() -> Vec<Recorded> {
     let index = std::fs::read(golden("frames/index.json")).unwrap();
     let index: Vec<Index> = serde_json::from_slice(&index).unwrap();
-    index.iter().filter_map(one).collect()
+    index.iter().filter_map(read_frame).collect()
 }
 
-fn one(entry: &Index) -> Option<Recorded> {
+fn read_frame(entry: &Index) -> Option<Recorded> {
     let code = entry["requestCode"].as_i64()?;
     let text = |key: &str| entry[key].as_str().unwrap_or_default().to_owned();
     let with_name_server = text("from") == "namesrv" || text("to") == "namesrv";
@@ -140,8 +142,10 @@ fn recorded_requests_are_answered_as_recorded() {
         }
         let answer = peer.answer();
         let expected = match recorded.request_code {
-            request::GET_ROUTEINFO_BY_TOPIC if sent.ext.get("topic").is_none() => 17,
-            _ => 0,
+            request::GET_ROUTEINFO_BY_TOPIC if sent.ext.get("topic").is_none() => {
+                response::TOPIC_NOT_EXIST
+            }
+            _ => response::SUCCESS,
         };
         assert_eq!(answer.code, expected, "{file}: {}", answer.remark());
         assert_eq!(answer.opaque, sent.opaque, "{file}");
@@ -228,12 +232,12 @@ fn asked_again(recorded: &Recorded) -> Command {
         with_fields(recorded.request_code, &fields).with_serialize(recorded.serialize);
     request.version = match recorded.client.as_str() {
         "go" => 317,
-        "broker42" | "filtersrv42" => 252,
-        _ => 409,
+        "broker42" | "filtersrv42" => V4_2_0_SNAPSHOT,
+        _ => V4_9_8,
     };
     match recorded.request_code {
         request::QUERY_DATA_VERSION => request.with_body(recorded.command.body.clone()),
-        request::UPDATE_NAMESRV_CONFIG if recorded.command.code == 16 => {
+        request::UPDATE_NAMESRV_CONFIG if recorded.command.code == response::NO_PERMISSION => {
             request.with_body("kvConfigPath=/tmp/x\n")
         }
         request::UPDATE_NAMESRV_CONFIG => request.with_body("orderMessageEnable=false\n"),
@@ -294,6 +298,7 @@ fn build_state(peer: &mut Peer, recorded: &Recorded, all: &[Recorded]) {
                 .or(fields.get("addTopicCount"))
                 .unwrap();
             let broker = Broker::new(asked("brokerName"), "127.0.0.1:12911", 0);
+            // Every `Broker` has two topics already.
             let topics = 2..count.parse().unwrap();
             peer.register(&topics.fold(broker, |broker, n| broker.topic(&format!("T{n}"), 4, 4)));
         }
@@ -302,7 +307,13 @@ fn build_state(peer: &mut Peer, recorded: &Recorded, all: &[Recorded]) {
             broker.version = DataVersion::from_json(body).unwrap();
             peer.register(&broker);
         }
-        206 | 224 | 304 | 106 | 311 | 312 | 313 => register_lab(peer, recorded, all),
+        request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER
+        | request::GET_TOPICS_BY_CLUSTER
+        | request::GET_SYSTEM_TOPIC_LIST_FROM_NS
+        | request::GET_BROKER_CLUSTER_INFO
+        | request::GET_UNIT_TOPIC_LIST
+        | request::GET_HAS_UNIT_SUB_TOPIC_LIST
+        | request::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST => register_lab(peer, recorded, all),
         _ => {}
     }
 }
@@ -343,8 +354,8 @@ fn register_route(peer: &mut Peer, topic: &str, route: &TopicRouteData) {
     }
 }
 
-/// Creates the recorded cluster: the brokers of answer 106 with all topics of answer 206. The topics of answer 224 are
-/// at broker-a and broker-b, the others at broker-c.
+/// Creates the recorded cluster: its brokers, and all its topics. Those of `DefaultCluster` are at broker-a and
+/// broker-b, the others at broker-c.
 fn register_lab(peer: &mut Peer, recorded: &Recorded, all: &[Recorded]) {
     let body_of = |code, client: &str| {
         let found = all
@@ -353,14 +364,19 @@ fn register_lab(peer: &mut Peer, recorded: &Recorded, all: &[Recorded]) {
         found.unwrap().command.body.clone()
     };
     let topics = |body: &[u8]| TopicList::from_json(body).unwrap().topic_list;
-    let in_default: BTreeSet<String> = topics(&body_of(224, "java")).into_iter().collect();
-    let client = if recorded.request_code == 206 {
+    let in_default: BTreeSet<String> = topics(&body_of(request::GET_TOPICS_BY_CLUSTER, "java"))
+        .into_iter()
+        .collect();
+    let client = if recorded.request_code == request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER {
         &recorded.client
     } else {
         "java"
     };
-    let every = topics(&body_of(206, client));
-    let info = ClusterInfo::from_json(&body_of(106, "java")).unwrap();
+    let every = topics(&body_of(
+        request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER,
+        client,
+    ));
+    let info = ClusterInfo::from_json(&body_of(request::GET_BROKER_CLUSTER_INFO, "java")).unwrap();
     for data in info.broker_addr_table.values() {
         for (id, addr) in &data.broker_addrs {
             let mut broker = Broker::new(&data.broker_name, addr, *id);
@@ -371,8 +387,8 @@ fn register_lab(peer: &mut Peer, recorded: &Recorded, all: &[Recorded]) {
             let here: Vec<&String> = every.iter().filter(here).collect();
             let broker = here.into_iter().fold(broker, |broker, topic| {
                 let topic_sys_flag = match topic.as_str() {
-                    "UnitT" => 3,
-                    "UnitSubT" => 2,
+                    "UnitT" => UNIT | UNIT_SUB,
+                    "UnitSubT" => UNIT_SUB,
                     _ => 0,
                 };
                 broker.config(TopicConfig {
@@ -486,12 +502,12 @@ fn compare_settings(expected: &[u8], actual: &[u8], file: &str, mask: &Mask) {
         if actual.get(key) != Some(value) {
             let got = actual.get(key);
             assert!(
-                mask.allows(319, key),
+                mask.allows(request::GET_NAMESRV_CONFIG, key),
                 "{file}: {key} is {got:?}, was {value}"
             );
         }
     }
     if actual.len() != expected.len() {
-        assert!(mask.allows(319, "lines"), "{file}");
+        assert!(mask.allows(request::GET_NAMESRV_CONFIG, "lines"), "{file}");
     }
 }

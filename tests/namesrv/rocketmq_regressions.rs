@@ -5,10 +5,15 @@ use std::time::{Duration, Instant};
 use minimq_protocol::body::{DataVersion, Flavour, TopicList};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::internal::gateway::{CLIENT_FIELD, OPEN_ACCESS_FIELD};
-use minimq_protocol::{Command, SerializeType};
+use minimq_protocol::version::V3_0_11;
+use minimq_protocol::{Command, SerializeType, perm};
 
-use super::harness::{Broker, NameServer, Peer, WAIT, with_fields};
+use super::harness::{
+    Broker, DELETE_KV_CONFIG_BY_VALUE, GET_KV_CONFIG_BY_VALUE, NameServer, Peer, WAIT, with_fields,
+};
 
+const UNKNOWN_CODE: i32 = 999;
+const READ_WRITE: i32 = perm::READ | perm::WRITE;
 const BOTH: [SerializeType; 2] = [SerializeType::Json, SerializeType::Rocketmq];
 
 fn addrs(peer: &mut Peer, topic: &str) -> Vec<(i64, String)> {
@@ -59,6 +64,7 @@ fn queues_follow_the_version_and_missing_topics_remain() {
         let broker = Broker::new("bx", "127.0.0.1:1001", 0).topic("TX", queues, queues);
         broker.version(timestamp, counter)
     };
+    // The rows are successive registrations. One with an unchanged version changes nothing.
     for (queues_sent, timestamp, counter, expected) in [
         (4, 3000, 3, 4),
         (8, 3000, 3, 4),
@@ -66,16 +72,16 @@ fn queues_follow_the_version_and_missing_topics_remain() {
         (2, 3001, 4, 2),
     ] {
         peer.register(&broker(queues_sent, timestamp, counter));
-        assert_eq!(queues(&mut peer, "TX"), [(expected, expected, 6)]);
+        assert_eq!(queues(&mut peer, "TX"), [(expected, expected, READ_WRITE)]);
     }
     peer.register(
         &Broker::new("bx", "127.0.0.1:1001", 0)
             .topic("TX", 2, 1)
             .version(4000, 5),
     );
-    assert_eq!(queues(&mut peer, "TX"), [(2, 1, 6)]);
+    assert_eq!(queues(&mut peer, "TX"), [(2, 1, READ_WRITE)]);
     peer.register(&Broker::new("bx", "127.0.0.1:1001", 0).version(5000, 6));
-    assert_eq!(queues(&mut peer, "TX"), [(2, 1, 6)]);
+    assert_eq!(queues(&mut peer, "TX"), [(2, 1, READ_WRITE)]);
 }
 
 #[test]
@@ -97,18 +103,26 @@ fn a_removed_write_permission_survives_heartbeats() {
         request::WIPE_WRITE_PERM_OF_BROKER,
         request::ADD_WRITE_PERM_OF_BROKER,
     );
-    let wiped = (4, vec![(4, 4, 4), (4, 4, 6)], vec![(4, 4, 4)]);
+    // The count includes the two topics that every `Broker` has.
+    let wiped = (
+        4,
+        vec![(4, 4, perm::READ), (4, 4, READ_WRITE)],
+        vec![(4, 4, perm::READ)],
+    );
     assert_eq!(change(wipe, "bx", "wipeTopicCount"), wiped);
     assert_eq!(change(wipe, "nobody", "wipeTopicCount").0, 0);
     assert_eq!(change(add, "nobody", "addTopicCount").0, 0);
     peer.register(&bx);
-    assert_eq!(queues(&mut peer, "TY"), [(4, 4, 4)]);
+    assert_eq!(queues(&mut peer, "TY"), [(4, 4, perm::READ)]);
     peer.register(&bx.clone().version(9, 9));
-    assert_eq!(queues(&mut peer, "TY"), [(4, 4, 6)]);
+    assert_eq!(queues(&mut peer, "TY"), [(4, 4, READ_WRITE)]);
     peer.call(with_fields(wipe, &[("brokerName", "bx")]));
     let answer = peer.call(with_fields(add, &[("brokerName", "bx")]));
     assert_eq!(answer.ext.get("addTopicCount"), Some("4"));
-    assert_eq!(queues(&mut peer, "TX"), [(4, 4, 6), (4, 4, 6)]);
+    assert_eq!(
+        queues(&mut peer, "TX"),
+        [(4, 4, READ_WRITE), (4, 4, READ_WRITE)]
+    );
 }
 
 #[test]
@@ -116,11 +130,11 @@ fn requests_with_missing_or_wrong_fields_are_answered() {
     let mut server = NameServer::start(&[]);
     let mut peer = server.peer();
     let fields: [(i32, &[&str]); 15] = [
-        (100, &["namespace", "key", "value"]),
-        (101, &["namespace", "key"]),
-        (102, &["namespace", "key"]),
+        (request::PUT_KV_CONFIG, &["namespace", "key", "value"]),
+        (request::GET_KV_CONFIG, &["namespace", "key"]),
+        (request::DELETE_KV_CONFIG, &["namespace", "key"]),
         (
-            103,
+            request::REGISTER_BROKER,
             &[
                 "brokerName",
                 "brokerAddr",
@@ -130,31 +144,33 @@ fn requests_with_missing_or_wrong_fields_are_answered() {
             ],
         ),
         (
-            104,
+            request::UNREGISTER_BROKER,
             &["brokerName", "brokerAddr", "clusterName", "brokerId"],
         ),
-        (105, &["topic"]),
-        (205, &["brokerName"]),
-        (216, &["topic"]),
-        (217, &["namespace", "key"]),
-        (218, &["namespace", "key"]),
-        (219, &["namespace"]),
-        (224, &["cluster"]),
+        (request::GET_ROUTEINFO_BY_TOPIC, &["topic"]),
+        (request::WIPE_WRITE_PERM_OF_BROKER, &["brokerName"]),
+        (request::DELETE_TOPIC_IN_NAMESRV, &["topic"]),
+        (GET_KV_CONFIG_BY_VALUE, &["namespace", "key"]),
+        (DELETE_KV_CONFIG_BY_VALUE, &["namespace", "key"]),
+        (request::GET_KVLIST_BY_NAMESPACE, &["namespace"]),
+        (request::GET_TOPICS_BY_CLUSTER, &["cluster"]),
         (
-            322,
+            request::QUERY_DATA_VERSION,
             &["brokerName", "brokerAddr", "clusterName", "brokerId"],
         ),
-        (327, &["brokerName"]),
-        (999, &[]),
+        (request::ADD_WRITE_PERM_OF_BROKER, &["brokerName"]),
+        (UNKNOWN_CODE, &[]),
     ];
     for (code, names) in fields {
         for serialize in BOTH {
             let bare = Command::request(code).with_serialize(serialize);
             let answer = peer.call(bare.clone());
             let expected = match code {
-                105 => 17,
-                217 | 218 | 999 => 3,
-                _ => 1,
+                request::GET_ROUTEINFO_BY_TOPIC => response::TOPIC_NOT_EXIST,
+                GET_KV_CONFIG_BY_VALUE | DELETE_KV_CONFIG_BY_VALUE | UNKNOWN_CODE => {
+                    response::REQUEST_CODE_NOT_SUPPORTED
+                }
+                _ => response::SYSTEM_ERROR,
             };
             assert_eq!(answer.code, expected, "{code}: {}", answer.remark());
             let unrelated = peer.call(bare.clone().with_ext("x", "y"));
@@ -164,16 +180,20 @@ fn requests_with_missing_or_wrong_fields_are_answered() {
                 let others = names.iter().filter(|name| **name != "brokerId");
                 let request = others.fold(bare.clone(), all).with_ext("brokerId", number);
                 let answer = peer.call(request.with_ext("bodyCrc32", number));
+                // A broker id has 64 bits, so 2^32 is a valid one.
                 let refused = names.contains(&"brokerId") && number != "4294967296";
                 assert!(
-                    !refused || answer.code == 1,
+                    !refused || answer.code == response::SYSTEM_ERROR,
                     "{code} {number}: {}",
                     answer.code
                 );
             }
         }
     }
-    let answer = peer.call(with_fields(100, &[("key", "k"), ("value", "v")]));
+    let answer = peer.call(with_fields(
+        request::PUT_KV_CONFIG,
+        &[("key", "k"), ("value", "v")],
+    ));
     assert_eq!(answer.remark(), "namespace or key is null");
     peer.register(&Broker::new("bx", "127.0.0.1:1001", 0).topic("TX", 4, 4));
     assert!(peer.route("TX").is_some());
@@ -186,7 +206,10 @@ fn unknown_clients_get_the_same_routes_as_others() {
     let mut peer = server.peer();
     peer.register(&Broker::new("bx", "127.0.0.1:1001", 0).topic("TX", 4, 4));
     let ask = |serialize| {
-        let request = with_fields(105, &[("topic", "TX"), ("unknown", "field")]);
+        let request = with_fields(
+            request::GET_ROUTEINFO_BY_TOPIC,
+            &[("topic", "TX"), ("unknown", "field")],
+        );
         request.with_serialize(serialize)
     };
     let usual = peer.call(ask(SerializeType::Json));
@@ -197,8 +220,9 @@ fn unknown_clients_get_the_same_routes_as_others() {
     json.extend((header.len() as u32).to_be_bytes());
     json.extend(header.as_bytes());
     let mut binary = ask(SerializeType::Rocketmq).to_frame().to_vec();
-    // After both lengths and the code.
-    binary[10] = 99;
+    // The language follows the two lengths and the code.
+    let (language_at, unknown_language) = (4 + 4 + 2, 99);
+    binary[language_at] = unknown_language;
     for frame in [json, binary] {
         peer.send(&frame);
         let answer = peer.answer();
@@ -213,13 +237,14 @@ fn each_client_gets_a_json_flavour_that_it_can_read() {
     let mut peer = server.peer();
     peer.register(&Broker::new("bé", "127.0.0.1:1001", 0).topic("TX", 4, 4));
     let mut body = |version, flag: Option<&str>| {
-        let mut request = with_fields(105, &[("topic", "TX")]);
+        let mut request = with_fields(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", "TX")]);
         request.version = version;
         let request = flag.map_or(request.clone(), |flag| {
             request.with_ext("acceptStandardJsonOnly", flag)
         });
         text(&peer.call(request).body)
     };
+    // Standard JSON goes to clients from 4.9.4 (version 401) on, and to those that ask for it.
     for (version, flag, standard) in [
         (401, None, true),
         (409, None, true),
@@ -256,14 +281,14 @@ fn old_and_odd_registrations_are_understood() {
     with_filters.filter_servers = vec!["127.0.0.1:7777".into()];
     peer.register(&with_filters);
     let mut old = broker.request();
-    old.version = 36;
+    old.version = V3_0_11 - 1;
     old.ext.remove("bodyCrc32");
     let old = old.with_body(concat!(
         r#"{"dataVersion":{"counter":2,"timestatmp":70},"#,
         r#""topicConfigTable":{"x":{"topicName":"TOld","readQueueNums":3,"writeQueueNums":2}}}"#,
     ));
     assert_eq!(peer.call(old.clone()).code, 0);
-    assert_eq!(queues(&mut peer, "TOld"), [(3, 2, 6)]);
+    assert_eq!(queues(&mut peer, "TOld"), [(3, 2, READ_WRITE)]);
     let filters = peer.route("TX").unwrap().filter_server_table;
     assert_eq!(filters["127.0.0.1:1001"], ["127.0.0.1:7777"]);
     // The misspelt field for the time counts too, so the same version is not a change.
@@ -278,7 +303,8 @@ fn old_and_odd_registrations_are_understood() {
             ("clusterName", "DefaultCluster"),
             ("brokerId", "0"),
         ];
-        with_fields(322, &fields).with_body(version.to_json(Flavour::Fastjson))
+        with_fields(request::QUERY_DATA_VERSION, &fields)
+            .with_body(version.to_json(Flavour::Fastjson))
     };
     let answer = peer.call(query(version));
     assert_eq!(answer.ext.get("changed"), Some("false"));
@@ -292,13 +318,13 @@ fn old_and_odd_registrations_are_understood() {
     let mut compressed = broker.clone().topic("TZ", 5, 5).version(8, 8);
     compressed.compressed = true;
     assert_eq!(peer.register(&compressed).code, 0);
-    assert_eq!(queues(&mut peer, "TZ"), [(5, 5, 6)]);
+    assert_eq!(queues(&mut peer, "TZ"), [(5, 5, READ_WRITE)]);
     let mut cut = compressed.request();
     cut.ext.remove("bodyCrc32");
     cut.body = cut.body.slice(..cut.body.len() / 2);
     let answer = peer.call(cut);
     assert!(
-        answer.code == 1
+        answer.code == response::SYSTEM_ERROR
             && answer
                 .remark()
                 .contains("Failed to decode RegisterBrokerBody")
@@ -307,7 +333,10 @@ fn old_and_odd_registrations_are_understood() {
     let mut wrong = broker.clone().topic("TW", 1, 1).version(9, 9).request();
     wrong.ext.set("bodyCrc32", "1");
     let answer = peer.call(wrong);
-    assert_eq!((answer.code, answer.remark()), (1, "crc32 not match"));
+    assert_eq!(
+        (answer.code, answer.remark()),
+        (response::SYSTEM_ERROR, "crc32 not match")
+    );
     assert!(peer.route("TW").is_none());
     // Without a body there are no topics, and the filter servers are removed.
     let mut empty = broker.request().with_body("");
@@ -321,7 +350,7 @@ fn old_and_odd_registrations_are_understood() {
     assert!(peer.route("TOne").is_some());
     let mut negative = broker.request();
     negative.version = -1;
-    assert_eq!(peer.call(negative).code, 1);
+    assert_eq!(peer.call(negative).code, response::SYSTEM_ERROR);
 }
 
 #[test]
@@ -334,7 +363,7 @@ fn one_topic_of_a_broker_that_has_not_registered_is_refused() {
     let mut part = whole.clone();
     part.topics.retain(|name, _| name == "TX");
     let answer = peer.register(&part);
-    assert_eq!(answer.code, 1);
+    assert_eq!(answer.code, response::SYSTEM_ERROR);
     assert!(answer.remark().contains("one topic only"), "{answer:?}");
     assert!(peer.route("TX").is_none());
     assert_eq!(peer.register(&whole).code, 0);
@@ -385,10 +414,20 @@ fn a_late_unregistration_does_not_remove_a_newer_registration() {
         ("clusterName", "DefaultCluster"),
         ("brokerId", "0"),
     ];
-    assert_eq!(before.call(with_fields(104, &fields)).code, 0);
+    assert_eq!(
+        before
+            .call(with_fields(request::UNREGISTER_BROKER, &fields))
+            .code,
+        0
+    );
     assert!(after.route("TX").is_some());
     drop(before);
-    assert_eq!(after.call(with_fields(104, &fields)).code, 0);
+    assert_eq!(
+        after
+            .call(with_fields(request::UNREGISTER_BROKER, &fields))
+            .code,
+        0
+    );
     assert!(after.route("TX").is_none());
 }
 
@@ -403,15 +442,29 @@ fn answers_keep_the_order_of_their_requests() {
     }
     let mut requests = vec![broker.request()];
     for n in 0..20 {
-        requests.push(with_fields(105, &[("topic", &format!("Topic{n}"))]));
-        requests.push(with_fields(216, &[("topic", &format!("Topic{n}"))]));
-        requests.push(with_fields(105, &[("topic", &format!("Topic{n}"))]));
         requests.push(with_fields(
-            100,
+            request::GET_ROUTEINFO_BY_TOPIC,
+            &[("topic", &format!("Topic{n}"))],
+        ));
+        requests.push(with_fields(
+            request::DELETE_TOPIC_IN_NAMESRV,
+            &[("topic", &format!("Topic{n}"))],
+        ));
+        requests.push(with_fields(
+            request::GET_ROUTEINFO_BY_TOPIC,
+            &[("topic", &format!("Topic{n}"))],
+        ));
+        requests.push(with_fields(
+            request::PUT_KV_CONFIG,
             &[("namespace", "N"), ("key", "k"), ("value", &n.to_string())],
         ));
-        requests.push(with_fields(101, &[("namespace", "N"), ("key", "k")]));
-        requests.push(Command::request(206));
+        requests.push(with_fields(
+            request::GET_KV_CONFIG,
+            &[("namespace", "N"), ("key", "k")],
+        ));
+        requests.push(Command::request(
+            request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER,
+        ));
     }
     let mut bytes = Vec::new();
     for (opaque, request) in (0..).zip(&mut requests) {
@@ -422,10 +475,11 @@ fn answers_keep_the_order_of_their_requests() {
     for (opaque, request) in (0..).zip(&requests) {
         let answer = peer.answer();
         assert_eq!(answer.opaque, opaque, "code {}", request.code);
+        // After the registration, each round has the six requests above, and deletes one topic.
         let round = (opaque - 1) / 6;
         match (opaque - 1) % 6 {
             0 if opaque > 0 => assert_eq!(answer.code, 0),
-            2 => assert_eq!(answer.code, 17),
+            2 => assert_eq!(answer.code, response::TOPIC_NOT_EXIST),
             4 => assert_eq!(answer.ext.get("value"), Some(round.to_string().as_str())),
             5 => {
                 let list = TopicList::from_json(&answer.body).unwrap().topic_list;
@@ -441,6 +495,7 @@ fn answers_keep_the_order_of_their_requests() {
 fn invalid_frames_end_only_their_own_connection() {
     let mut server = NameServer::start(&[]);
     let mut good = server.peer();
+    // A huge length, a negative one, a header longer than its frame, an unknown serialization, invalid JSON, and HTTP.
     for bytes in [
         &[0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0][..],
         &[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0],
@@ -452,7 +507,11 @@ fn invalid_frames_end_only_their_own_connection() {
         let mut bad = server.peer();
         bad.send(bytes);
         assert!(bad.try_answer().is_none(), "{bytes:?}");
-        assert_eq!(good.call(Command::request(106)).code, 0);
+        assert_eq!(
+            good.call(Command::request(request::GET_BROKER_CLUSTER_INFO))
+                .code,
+            0
+        );
     }
     assert!(server.program.is_running());
 }
@@ -508,9 +567,9 @@ fn too_many_large_requests_are_answered_busy() {
             other.route(&first).map(|_| ())
         });
         let put = [("namespace", "N"), ("key", "k"), ("value", "v")];
-        let answer = other.call(with_fields(100, &put));
+        let answer = other.call(with_fields(request::PUT_KV_CONFIG, &put));
         assert_eq!(large.answer().code, 0);
-        if answer.code == 2 {
+        if answer.code == response::SYSTEM_BUSY {
             assert_eq!(
                 answer.remark(),
                 "[OVERLOAD]system busy, start flow control for a while"
@@ -519,7 +578,15 @@ fn too_many_large_requests_are_answered_busy() {
         }
         assert!(attempt < 30, "never busy: {}", answer.code);
     }
-    assert_eq!(other.call(with_fields(206, &[])).code, 0);
+    assert_eq!(
+        other
+            .call(with_fields(
+                request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER,
+                &[]
+            ))
+            .code,
+        0
+    );
 }
 
 #[test]

@@ -3,8 +3,11 @@
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::{ACCESS_KEY, SIGNATURE, SigningKey};
 use minimq_protocol::body::KvTable;
+use minimq_protocol::code::{request, response};
 
-use super::harness::{Broker, NameServer, Peer, WAIT, with_fields};
+use super::harness::{
+    Broker, DELETE_KV_CONFIG_BY_VALUE, GET_KV_CONFIG_BY_VALUE, NameServer, Peer, WAIT, with_fields,
+};
 
 fn text(body: &[u8]) -> String {
     String::from_utf8(body.to_vec()).unwrap()
@@ -15,7 +18,13 @@ fn paths_cannot_be_changed_by_request() {
     let server = NameServer::start(&[]);
     let mut peer = server.peer();
     let target = server.folder.path().join("planted");
-    let dump = |peer: &mut Peer| text(&peer.call(Command::request(319)).body);
+    let dump = |peer: &mut Peer| {
+        text(
+            &peer
+                .call(Command::request(request::GET_NAMESRV_CONFIG))
+                .body,
+        )
+    };
     let before = dump(&mut peer);
     let path = target.display();
     for body in [
@@ -34,13 +43,19 @@ fn paths_cannot_be_changed_by_request() {
         format!("kvConfig\\\n   Path={path}"),
         format!("\\ kvConfigPath\\ ={path}"),
     ] {
-        let answer = peer.call(Command::request(318).with_body(body.clone()));
-        assert_eq!(answer.code, 16, "{body}: {}", answer.remark());
+        let answer =
+            peer.call(Command::request(request::UPDATE_NAMESRV_CONFIG).with_body(body.clone()));
+        assert_eq!(
+            answer.code,
+            response::NO_PERMISSION,
+            "{body}: {}",
+            answer.remark()
+        );
         assert_eq!(answer.remark(), "Can not update config in black list.");
         assert_eq!(dump(&mut peer), before, "{body}");
     }
     peer.call(with_fields(
-        100,
+        request::PUT_KV_CONFIG,
         &[("namespace", "N"), ("key", "k"), ("value", "v")],
     ));
     assert!(!target.exists());
@@ -58,8 +73,13 @@ fn settings_are_changed_by_request_and_invalid_requests_change_nothing() {
     let mut server = NameServer::start(&[]);
     let mut peer = server.peer();
     let mut update = |body: &[u8]| {
-        let answer = peer.call(Command::request(318).with_body(body.to_vec()));
-        let dump = text(&peer.call(Command::request(319)).body);
+        let answer =
+            peer.call(Command::request(request::UPDATE_NAMESRV_CONFIG).with_body(body.to_vec()));
+        let dump = text(
+            &peer
+                .call(Command::request(request::GET_NAMESRV_CONFIG))
+                .body,
+        );
         (answer.code, answer.remark().to_owned(), dump)
     };
     assert_eq!(update(b"").0, 0);
@@ -70,7 +90,7 @@ fn settings_are_changed_by_request_and_invalid_requests_change_nothing() {
     );
     let (code, _, dump) = update(b"orderMessageEnable=notabool");
     assert!(
-        code == 1 && dump.contains("orderMessageEnable=true\n"),
+        code == response::SYSTEM_ERROR && dump.contains("orderMessageEnable=true\n"),
         "{dump}"
     );
     let (code, _, dump) = update(b"orderMessageEnable=false");
@@ -79,11 +99,17 @@ fn settings_are_changed_by_request_and_invalid_requests_change_nothing() {
         "{dump}"
     );
     let (code, remark, _) = update(b"a=\\uXYZ1");
-    assert_eq!((code, remark.as_str()), (1, "string2Properties error"));
+    assert_eq!(
+        (code, remark.as_str()),
+        (response::SYSTEM_ERROR, "string2Properties error")
+    );
     let binary: Vec<u8> = (0..=255).cycle().take(5000).collect();
-    assert!([0, 1].contains(&update(&binary).0));
+    assert!([response::SUCCESS, response::SYSTEM_ERROR].contains(&update(&binary).0));
     let (code, remark, _) = update(b"logLevel=loud");
-    assert!(code == 1 && remark.contains("logLevel"), "{remark}");
+    assert!(
+        code == response::SYSTEM_ERROR && remark.contains("logLevel"),
+        "{remark}"
+    );
     assert_eq!(update(b"logLevel=debug").0, 0);
     assert!(server.program.is_running());
 }
@@ -95,17 +121,25 @@ fn settings_that_cannot_take_effect_are_refused_with_the_reason() {
     for (body, code, reason) in [
         (
             "serverWorkerThreads=77",
-            16,
+            response::NO_PERMISSION,
             "serverWorkerThreads cannot be changed at run time: it has no effect here, requests run on their \
              connection's task; there are no thread pools",
         ),
-        ("productEnvName=x", 16, "there is no cluster-test mode"),
+        (
+            "productEnvName=x",
+            response::NO_PERMISSION,
+            "there is no cluster-test mode",
+        ),
         (
             "listenPort=1",
-            16,
+            response::NO_PERMISSION,
             "listenPort cannot be changed at run time",
         ),
-        ("noSuchKey=1", 1, "there is no key noSuchKey"),
+        (
+            "noSuchKey=1",
+            response::SYSTEM_ERROR,
+            "there is no key noSuchKey",
+        ),
     ] {
         // If one setting is refused, the others of the request are not changed either.
         for body in [
@@ -113,10 +147,15 @@ fn settings_that_cannot_take_effect_are_refused_with_the_reason() {
             format!("orderMessageEnable=true\n{body}"),
             format!("{body}\norderMessageEnable=true"),
         ] {
-            let answer = peer.call(Command::request(318).with_body(body.clone()));
+            let answer =
+                peer.call(Command::request(request::UPDATE_NAMESRV_CONFIG).with_body(body.clone()));
             assert_eq!(answer.code, code, "{body}: {}", answer.remark());
             assert!(answer.remark().contains(reason), "{}", answer.remark());
-            let settings = text(&peer.call(Command::request(319)).body);
+            let settings = text(
+                &peer
+                    .call(Command::request(request::GET_NAMESRV_CONFIG))
+                    .body,
+            );
             assert!(
                 settings.contains("orderMessageEnable=false\n"),
                 "{settings}"
@@ -131,7 +170,10 @@ fn kv_values_survive_a_restart_and_order_topics_reach_brokers_and_routes() {
     let mut peer = server.peer();
     let put = |peer: &mut Peer, namespace, key, value| {
         let fields = [("namespace", namespace), ("key", key), ("value", value)];
-        assert_eq!(peer.call(with_fields(100, &fields)).code, 0);
+        assert_eq!(
+            peer.call(with_fields(request::PUT_KV_CONFIG, &fields)).code,
+            0
+        );
     };
     put(&mut peer, "ORDER_TOPIC_CONFIG", "TX", "bx:4");
     put(&mut peer, "PROJECT_CONFIG", "10.0.0.1", "p1");
@@ -148,7 +190,9 @@ fn kv_values_survive_a_restart_and_order_topics_reach_brokers_and_routes() {
         "bx:4"
     );
     assert_eq!(peer.route("TX").unwrap().order_topic_conf, None);
-    peer.call(Command::request(318).with_body("orderMessageEnable=true"));
+    peer.call(
+        Command::request(request::UPDATE_NAMESRV_CONFIG).with_body("orderMessageEnable=true"),
+    );
     assert_eq!(
         peer.route("TX").unwrap().order_topic_conf.as_deref(),
         Some("bx:4")
@@ -156,14 +200,28 @@ fn kv_values_survive_a_restart_and_order_topics_reach_brokers_and_routes() {
     assert_eq!(peer.route("TY").unwrap().order_topic_conf, None);
     // Requests by value, as in RocketMQ 3.x. Without a namespace these codes have another meaning.
     let by_value = [("namespace", "PROJECT_CONFIG"), ("key", "p1")];
-    let answer = peer.call(with_fields(217, &by_value));
+    let answer = peer.call(with_fields(GET_KV_CONFIG_BY_VALUE, &by_value));
     assert_eq!(answer.ext.get("value"), Some("10.0.0.1;10.0.0.2"));
-    assert_eq!(peer.call(with_fields(217, &[("topic", "TX")])).code, 3);
-    assert_eq!(peer.call(with_fields(218, &by_value)).code, 0);
-    let answer = peer.call(with_fields(219, &[("namespace", "PROJECT_CONFIG")]));
+    assert_eq!(
+        peer.call(with_fields(GET_KV_CONFIG_BY_VALUE, &[("topic", "TX")]))
+            .code,
+        response::REQUEST_CODE_NOT_SUPPORTED
+    );
+    assert_eq!(
+        peer.call(with_fields(DELETE_KV_CONFIG_BY_VALUE, &by_value))
+            .code,
+        0
+    );
+    let answer = peer.call(with_fields(
+        request::GET_KVLIST_BY_NAMESPACE,
+        &[("namespace", "PROJECT_CONFIG")],
+    ));
     assert_eq!(text(&answer.body), r#"{"table":{}}"#);
-    let answer = peer.call(with_fields(217, &[("namespace", "NONE"), ("key", "p1")]));
-    assert_eq!(answer.code, 22);
+    let answer = peer.call(with_fields(
+        GET_KV_CONFIG_BY_VALUE,
+        &[("namespace", "NONE"), ("key", "p1")],
+    ));
+    assert_eq!(answer.code, response::QUERY_NOT_FOUND);
     assert_eq!(answer.remark(), "No config item, Namespace: NONE Key: p1");
     let stored = std::fs::read_to_string(server.folder.path().join("namesrv/kvConfig.json"));
     assert_eq!(
@@ -173,10 +231,13 @@ fn kv_values_survive_a_restart_and_order_topics_reach_brokers_and_routes() {
     let folder = server.stop();
     let server = NameServer::start_in(folder, &["returnOrderTopicConfigToBroker=false"], &[]);
     let mut peer = server.peer();
-    // The changed settings were stored too.
     assert!(
-        text(&peer.call(Command::request(319)).body)
-            .contains("returnOrderTopicConfigToBroker=false\n")
+        text(
+            &peer
+                .call(Command::request(request::GET_NAMESRV_CONFIG))
+                .body
+        )
+        .contains("returnOrderTopicConfigToBroker=false\n")
     );
     assert!(peer.register(&broker).body.is_empty());
 }
@@ -187,18 +248,21 @@ fn a_change_that_cannot_be_stored_is_answered_with_the_reason() {
     std::fs::write(server.folder.path().join("namesrv"), "a file in the way").unwrap();
     let mut peer = server.peer();
     let answer = peer.call(with_fields(
-        100,
+        request::PUT_KV_CONFIG,
         &[("namespace", "N"), ("key", "k"), ("value", "v")],
     ));
     assert!(
-        answer.code == 1 && answer.remark().contains("namesrv"),
+        answer.code == response::SYSTEM_ERROR && answer.remark().contains("namesrv"),
         "{}",
         answer.remark()
     );
     assert_eq!(
-        peer.call(with_fields(101, &[("namespace", "N"), ("key", "k")]))
-            .code,
-        22
+        peer.call(with_fields(
+            request::GET_KV_CONFIG,
+            &[("namespace", "N"), ("key", "k")]
+        ))
+        .code,
+        response::QUERY_NOT_FOUND
     );
 }
 
@@ -225,14 +289,20 @@ fn with_access_control_only_signed_requests_change_anything() {
     let registration = Broker::new("bx", "127.0.0.1:1001", 0)
         .topic("TX", 4, 4)
         .request();
-    let put = with_fields(100, &[("namespace", "N"), ("key", "k"), ("value", "v")]);
+    let put = with_fields(
+        request::PUT_KV_CONFIG,
+        &[("namespace", "N"), ("key", "k"), ("value", "v")],
+    );
     let name = [("brokerName", "bx")];
     let changes = [
         registration.clone(),
         put.clone(),
-        with_fields(102, &[("namespace", "N"), ("key", "k")]),
         with_fields(
-            104,
+            request::DELETE_KV_CONFIG,
+            &[("namespace", "N"), ("key", "k")],
+        ),
+        with_fields(
+            request::UNREGISTER_BROKER,
             &[
                 ("brokerName", "bx"),
                 ("brokerAddr", "a"),
@@ -240,12 +310,15 @@ fn with_access_control_only_signed_requests_change_anything() {
                 ("brokerId", "0"),
             ],
         ),
-        with_fields(205, &name),
-        with_fields(216, &[("topic", "TX")]),
-        with_fields(218, &[("namespace", "N"), ("key", "k")]),
-        Command::request(318).with_body("orderMessageEnable=true"),
+        with_fields(request::WIPE_WRITE_PERM_OF_BROKER, &name),
+        with_fields(request::DELETE_TOPIC_IN_NAMESRV, &[("topic", "TX")]),
         with_fields(
-            322,
+            DELETE_KV_CONFIG_BY_VALUE,
+            &[("namespace", "N"), ("key", "k")],
+        ),
+        Command::request(request::UPDATE_NAMESRV_CONFIG).with_body("orderMessageEnable=true"),
+        with_fields(
+            request::QUERY_DATA_VERSION,
             &[
                 ("brokerName", "bx"),
                 ("brokerAddr", "a"),
@@ -253,7 +326,7 @@ fn with_access_control_only_signed_requests_change_anything() {
                 ("brokerId", "0"),
             ],
         ),
-        with_fields(327, &name),
+        with_fields(request::ADD_WRITE_PERM_OF_BROKER, &name),
     ];
     for change in &changes {
         let code = change.code;
@@ -264,7 +337,7 @@ fn with_access_control_only_signed_requests_change_anything() {
             signed(change, "NobodyAtAll", "x"),
         ] {
             let answer = peer.call(refused);
-            assert_eq!(answer.code, 1, "{code}");
+            assert_eq!(answer.code, response::SYSTEM_ERROR, "{code}");
             assert!(
                 answer.remark().contains("AclException"),
                 "{code}: {}",
@@ -275,7 +348,7 @@ fn with_access_control_only_signed_requests_change_anything() {
     assert_eq!(
         peer.call(signed(&put, "BrokerAccount", "broker-secret"))
             .code,
-        1
+        response::SYSTEM_ERROR
     );
     assert_eq!(
         peer.call(signed(&put, "AdminAccount", "admin-secret")).code,
@@ -288,9 +361,14 @@ fn with_access_control_only_signed_requests_change_anything() {
     );
     // Reading needs no signature.
     assert!(peer.route("TX").is_some());
-    assert_eq!(peer.call(Command::request(106)).code, 0);
+    assert_eq!(
+        peer.call(Command::request(request::GET_BROKER_CLUSTER_INFO))
+            .code,
+        0
+    );
 }
 
+/// With access control, a code without declared rights is answered as unknown.
 #[test]
 fn every_code_that_is_served_declares_what_it_needs() {
     let folder = tempfile::tempdir().unwrap();
@@ -311,9 +389,13 @@ fn every_code_that_is_served_declares_what_it_needs() {
         ];
         let server = NameServer::start_in(home, &keys, &["--listen", &addr]);
         let mut peer = server.peer();
+        // The ranges of RocketMQ's codes and of mini-MQ's own.
         let codes = (0..=1100).chain(31_000..=31_099);
         codes
-            .filter(|code| peer.call(with_fields(*code, &[("namespace", "N")])).code != 3)
+            .filter(|code| {
+                peer.call(with_fields(*code, &[("namespace", "N")])).code
+                    != response::REQUEST_CODE_NOT_SUPPORTED
+            })
             .collect()
     };
     assert_eq!(

@@ -5,11 +5,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use minimq_common::memory::Memory;
+use minimq_protocol::code::request;
 use minimq_protocol::{Command, SerializeType};
 use minimq_testkit::Random;
 
 use super::harness::{Broker, NameServer, Peer, with_fields};
 
+/// Request codes that a name server serves, and at the end four that it does not.
 const CODES: [i32; 26] = [
     100, 101, 102, 103, 104, 105, 106, 205, 206, 216, 217, 218, 219, 224, 304, 311, 312, 313, 318,
     319, 322, 327, 10, 34, -5, 46000,
@@ -52,7 +54,7 @@ fn request(random: &mut Random) -> Vec<u8> {
         let field: &str = FIELDS[random.below(FIELDS.len())];
         request = request.with_ext(field, VALUES[random.below(VALUES.len())]);
     }
-    if code == 103 && random.below(2) == 0 {
+    if code == request::REGISTER_BROKER && random.below(2) == 0 {
         let mut broker = Broker::new(
             &format!("b{}", random.below(20)),
             &format!("127.0.0.1:{}", random.below(40)),
@@ -69,6 +71,7 @@ fn request(random: &mut Random) -> Vec<u8> {
             .collect();
         request = request.with_body(body);
     }
+    // Versions on both sides of 3.0.11 (37) and 4.9.4 (401), where the formats change, and impossible ones.
     request.version = *random.one_of(&[0, 36, 37, 400, 401, 409, -1, i32::MAX]);
     request.serialize = *random.one_of(&[SerializeType::Json, SerializeType::Rocketmq]);
     if random.below(10) == 0 {
@@ -160,7 +163,14 @@ fn random_frames_cause_no_errors_and_memory_does_not_grow() {
         assert!(Instant::now() < deadline, "{}", answer.remark());
         std::thread::sleep(Duration::from_millis(20));
     }
-    assert_eq!(peer.call(with_fields(105, &[("topic", "After")])).code, 0);
+    assert_eq!(
+        peer.call(with_fields(
+            request::GET_ROUTEINFO_BY_TOPIC,
+            &[("topic", "After")]
+        ))
+        .code,
+        0
+    );
     let sent = sent.load(Ordering::Relaxed);
     let kib: Vec<u64> = samples.iter().map(|bytes| bytes >> 10).collect();
     println!("{sent} frames in {seconds} s; RssAnon in KiB: {kib:?}");

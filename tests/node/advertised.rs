@@ -31,7 +31,7 @@ async fn the_route_and_the_companys_certificate_stay_when_the_master_stops() {
     machines.ok("user grant shop Pub Topic:T");
     let master = machines.master();
     let slave = (master + 1) % 3;
-    let gateway = format!("localhost:{}", machines.ports[slave] + 4);
+    let gateway = format!("localhost:{}", machines.ports[slave] + PROXY_OFFSET);
     let tls = ClientTls {
         enable: true,
         test_mode: false,
@@ -44,7 +44,7 @@ async fn the_route_and_the_companys_certificate_stay_when_the_master_stops() {
         ..ClientConfig::default()
     })
     .unwrap();
-    // As a stock client, it repeats a request that has crossed a reset.
+    // Like a stock client, this repeats a request whose connection was reset.
     let call = async |request: &Request| match client.call(&gateway, request.clone(), WAIT.0).await
     {
         Ok(answer) => answer,
@@ -77,10 +77,12 @@ async fn the_route_and_the_companys_certificate_stay_when_the_master_stops() {
     assert_says(&machines.run("cluster health").out, &["remotingAccessAddr"]);
 }
 
-fn check_status(address: &str) -> String {
+/// The HTTP status of the check that a load balancer makes.
+fn serving_status(address: &str) -> String {
     let mut stream = std::net::TcpStream::connect(address).unwrap();
     stream.write_all(b"GET /servingz HTTP/1.0\r\n\r\n").unwrap();
-    std::io::read_to_string(stream).unwrap()[9..12].to_owned()
+    let status_at = "HTTP/1.0 ".len();
+    std::io::read_to_string(stream).unwrap()[status_at..status_at + 3].to_owned()
 }
 
 #[test]
@@ -90,8 +92,9 @@ fn a_node_that_is_cut_off_fails_the_balancers_check_and_ends_its_connections() {
     machines.start_all(&[0, 1, 2], options);
     let master = machines.master();
     for lonely in [master, (master + 1) % 3] {
-        let port = format!("127.0.0.1:{}", machines.ports[lonely] + 4);
-        WAIT.until("it serves", || check_status(&port) == "200");
+        let port = format!("127.0.0.1:{}", machines.ports[lonely] + PROXY_OFFSET);
+        WAIT.until("it serves", || serving_status(&port) == "200");
+        // A classic request, and the preface and empty settings with which a gRPC client begins.
         let requests = [
             &crate::proxy::gateway::route().to_frame()[..],
             b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0",
@@ -110,8 +113,9 @@ fn a_node_that_is_cut_off_fails_the_balancers_check_and_ends_its_connections() {
         for other in others {
             machines.node(other).signal(Signal::STOP);
         }
-        WAIT.until("it is cut off", || check_status(&port) == "503");
+        WAIT.until("it is cut off", || serving_status(&port) == "503");
         WAIT.until("it is not ready", || !machines.is_ready(lonely));
+        // `WouldBlock` is the read timeout, so the node would have left the connection open.
         for mut client in clients {
             let end = client.read_to_end(&mut Vec::new());
             assert_ne!(

@@ -1,4 +1,4 @@
-//! What DNS and `/etc/hosts` say of a node's own name.
+//! What DNS and `/etc/hosts` say of a node's own name. "Debian's line" maps a machine's name to 127.0.1.1 there.
 
 use minimq_testkit::skip;
 

@@ -59,7 +59,7 @@ async fn a_node_on_a_full_disk_runs_deletes_what_has_expired_starts_and_recovers
     fill();
     machines.node(1).spawn_again();
     machines.node(1).wait_for_output("the disk is full");
-    let probe = format!("probe {}", machines.ports[1] + 15);
+    let probe = format!("probe {}", machines.ports[1] + BROKER_METRICS_OFFSET);
     WAIT.until("probe and health name the disk", || {
         fill();
         let health = machines.run("cluster health").out;

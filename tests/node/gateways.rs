@@ -6,7 +6,7 @@ use super::*;
 use crate::addresses::gateway::use_everything;
 
 fn gateway(machines: &Machines, machine: usize) -> String {
-    format!("localhost:{}", machines.ports[machine] + 4)
+    format!("localhost:{}", machines.ports[machine] + PROXY_OFFSET)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -61,7 +61,7 @@ async fn one_gateway_shows_and_serves_all_three_nodes_also_after_a_failover() {
     // The id names the lost master.
     machines.eventually(&through(&format!("queryMsgById -i {}", receipt.offset_id)));
     let health = machines.run(&through("cluster health --check --stuck 1"));
-    assert_eq!(health.status, 4, "{health:?}");
+    assert_eq!(health.status, exit::INCOMPLETE, "{health:?}");
     assert_says(
         &health.out,
         &[&machines.address(master), &machines.broker(master)],

@@ -1,4 +1,4 @@
-//! From a laptop's folder to one node, to three, and to a second set.
+//! From a laptop's folder (plain `minimq`) to one node, to three, and to a second set.
 
 use super::*;
 
@@ -155,7 +155,7 @@ fn an_insecure_node_takes_a_key_later() {
     machines.assert_has("T", &["open"]);
     assert_eq!(
         machines.run_bare("topic produce T unsigned --tls").status,
-        3
+        exit::REFUSED
     );
 }
 
@@ -198,6 +198,7 @@ fn three_more_machines_join_as_a_second_set_and_take_the_users_of_the_first() {
 fn a_lone_node_waits_for_no_lease_when_it_restarts() {
     let mut machines = Machines::new(1);
     let mut command = machines.command(0, &[0], "--key cluster.key");
+    // A start that waited for this lease of an hour would make the test time out.
     command.env("MINIMQ_TEST_LEASE_MS", "3600000");
     machines.running.insert(0, Program::spawn(command));
     machines.node(0).wait_for_line(READY);

@@ -59,7 +59,7 @@ fn each_lost_node_keeps_its_row_and_is_one_finding() {
             ca.display()
         );
         let (status, text) = on_terminal(&machines.name_servers(), &line, "", true);
-        assert_eq!(status, 4, "{text}");
+        assert_eq!(status, exit::INCOMPLETE, "{text}");
         assert_says(&text, &[summary, "Sync Time"]);
         let row = text
             .lines()

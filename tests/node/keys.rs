@@ -65,7 +65,7 @@ fn a_new_key_replaces_a_lost_one_and_the_users_stay() {
         machines
             .run_bare("user list --credentials new.admin.yml --tls")
             .status,
-        3
+        exit::REFUSED
     );
 }
 

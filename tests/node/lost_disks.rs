@@ -1,4 +1,4 @@
-//! Lost disks.
+//! Nodes whose data is lost, replaced, or restored from an older copy.
 
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::ReportMemberRequest;
@@ -55,7 +55,7 @@ fn each_machine_is_replaced_in_turn_and_no_empty_disk_revives_the_first_password
                 machines
                     .run_bare(&format!("{line} --credentials first.yml --tls"))
                     .status,
-                3,
+                exit::REFUSED,
                 "{line}"
             );
             machines.ok(&line);
@@ -158,6 +158,8 @@ async fn a_new_store_at_the_same_address_is_a_mistake_only_if_the_old_one_report
     machines.start_all(&[0], "--insecure");
     let client = minimq_remoting::Client::new(ClientConfig::default()).unwrap();
     let (own, other) = (machines.broker(1), machines.address(1));
+    // The rows are successive heartbeats with one broker id. A new store at the old address may be a replaced disk,
+    // so it is refused only once the old store has reported again.
     for (store_id, broker_addr, code) in [
         ("old", &own, response::SUCCESS),
         ("elsewhere", &other, response::SYSTEM_ERROR),

@@ -171,14 +171,18 @@ fn a_list_may_have_blanks_and_a_store_in_the_wrong_place_is_named() {
 #[test]
 fn a_change_of_the_name_servers_keys_is_refused() {
     let run = Machines::one().run("updateNamesrvConfig -k standardJsonForAll -v true");
-    assert_eq!(run.status, 3, "{run:?}");
+    assert_eq!(run.status, exit::REFUSED, "{run:?}");
     assert_says(&run.err, &["a node refuses updateNamesrvConfig"]);
 }
 
 #[test]
 fn mqadmin_names_the_usual_port_when_it_is_given_another() {
     let machines = Machines::one();
-    for (role, step) in [("none", 2), ("broker", 10), ("filter server", 19)] {
+    for (role, step) in [
+        ("none", 2),
+        ("broker", BROKER_OFFSET),
+        ("filter server", 19),
+    ] {
         let port = machines.ports[0] + step;
         let run = machines.run(&format!("topic list -n 127.0.0.1:{port}"));
         let advice = run.err.split_once("try: ");

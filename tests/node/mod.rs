@@ -30,7 +30,7 @@ use minimq_testkit::wait::Within;
 use minimq_testkit::{Program, ports, turn};
 use tempfile::TempDir;
 
-use crate::mqadmin::support::{Run, WAIT, finish, tool};
+use crate::mqadmin::support::{Run, WAIT, exit, finish, tool};
 
 const READY: &str = "mini-MQ is ready";
 const SMALL_LOG: &str = "--set mappedFileSizeCommitLog=8388608";
@@ -38,6 +38,10 @@ const SMALL_LOG: &str = "--set mappedFileSizeCommitLog=8388608";
 const SMALL: &str = "--set maxHashSlotNum=5000 --set maxIndexNum=40000 --set diskSpaceWarningLevelRatio=100 \
     --set diskSpaceCleanForciblyRatio=100";
 const PORTS_PER_NODE: u16 = 20;
+// Distances from a node's first port, which is that of its name server.
+const PROXY_OFFSET: u16 = 4;
+const BROKER_OFFSET: u16 = 10;
+const BROKER_METRICS_OFFSET: u16 = 15;
 
 /// Machines with the numbers 0, 1, …, and the folder in which their commands run. It has `cluster.key`.
 struct Machines {
@@ -104,7 +108,7 @@ impl Machines {
     }
 
     fn broker(&self, machine: usize) -> String {
-        format!("127.0.0.1:{}", self.ports[machine] + 10)
+        format!("127.0.0.1:{}", self.ports[machine] + BROKER_OFFSET)
     }
 
     fn list(&self, machines: &[usize]) -> String {
@@ -151,7 +155,7 @@ impl Machines {
         self.node(machine).wait_for_line(READY);
     }
 
-    /// Kills a node, and takes its disk.
+    /// Kills a node, and deletes its data folder.
     fn lose(&mut self, machine: usize) {
         self.node(machine).kill();
         std::fs::remove_dir_all(self.path(&format!("data-{machine}"))).unwrap();
@@ -165,9 +169,14 @@ impl Machines {
         assert_eq!(run.status, 0, "{run:?}");
     }
 
-    /// By `/readyz`.
+    /// Whether `/readyz` says so.
     fn is_ready(&self, machine: usize) -> bool {
-        finish(&mut self.minimq(&format!("probe {}", self.ports[machine] + 15))).status == 0
+        finish(&mut self.minimq(&format!(
+            "probe {}",
+            self.ports[machine] + BROKER_METRICS_OFFSET
+        )))
+        .status
+            == 0
     }
 
     fn name_servers(&self) -> String {
@@ -205,7 +214,7 @@ impl Machines {
             .out
     }
 
-    /// The machine that has the master.
+    /// Waits for a master, and returns its machine.
     #[track_caller]
     fn master(&self) -> usize {
         WAIT.until("a master", || {
@@ -215,7 +224,7 @@ impl Machines {
         })
     }
 
-    /// The bodies in a topic, each once, since a repeated send may be stored twice.
+    /// Waits until the topic has just these bodies. Repeats count once, since a repeated send may be stored twice.
     #[track_caller]
     fn assert_has(&self, topic: &str, bodies: &[&str]) {
         WAIT.until(&format!("{topic} has {bodies:?}"), || {

@@ -1,4 +1,5 @@
-//! A release's folders of three nodes and of plain `minimq` open whole: `tests/released/README.md`.
+//! The data folders that earlier releases have left, of three nodes and of plain `minimq`, open without a loss. See
+//! `tests/released/README.md`.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -104,7 +105,10 @@ fn three_nodes_of_a_release_open_with_their_votes_users_messages_and_expression(
         let filtered = as_shop("topic consume Invoices -g billing --max 1 --idle 60 --each body");
         assert_eq!(filtered.out, "{\"total\":150}\n", "{filtered:?}");
         assert_eq!(as_shop("topic produce Invoices {}").status, 0);
-        assert_eq!(as_shop("topic produce Kept forbidden").status, 3);
+        assert_eq!(
+            as_shop("topic produce Kept forbidden").status,
+            exit::REFUSED
+        );
         if has_altered_keys(folder) {
             for (machine, expected) in [(0, ["777", "999"]), (2, ["777", "888"])] {
                 let broker = machines.broker(machine);

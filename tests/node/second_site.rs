@@ -9,7 +9,7 @@ const COPY: &str = "data-3/broker-a";
 
 impl Machines {
     fn follow(&self, machine: usize) -> Program {
-        let gateway = format!("127.0.0.1:{}", self.ports[machine] + 4);
+        let gateway = format!("127.0.0.1:{}", self.ports[machine] + PROXY_OFFSET);
         let mut command = tool();
         command.args(["standby", "follow", COPY, "-n", &gateway]);
         command.args([
@@ -49,7 +49,7 @@ fn a_standby_outlives_a_failover_is_missed_when_it_stops_and_takes_over_with_its
     for line in ["standby follow other", "cluster fence --yes"] {
         assert_eq!(
             machines.run_bare(&format!("{line} {as_shop}")).status,
-            3,
+            exit::REFUSED,
             "{line}"
         );
     }
@@ -57,7 +57,8 @@ fn a_standby_outlives_a_failover_is_missed_when_it_stops_and_takes_over_with_its
     follower.kill();
     let forced = machines.run_bare(&format!("standby promote {COPY} --force --yes {as_shop}"));
     assert_eq!(
-        forced.status, 3,
+        forced.status,
+        exit::REFUSED,
         "a site that answers is not lost: {forced:?}"
     );
     machines.start_again(master);

@@ -1,4 +1,4 @@
-//! The ways to set a broker key, on a laptop and on nodes.
+//! The ways to set a broker key, on a laptop (plain `minimq`) and on nodes.
 
 use super::*;
 
@@ -134,6 +134,7 @@ fn each_way_to_set_a_key_holds_through_a_restart_a_replacement_and_a_restore() {
             let keys = machines.first_broker_keys();
             let described = machines.unsigned(&format!("broker describe {broker} --changed"));
             for (way, key, origin) in WAYS {
+                // Only the laptop is given the file. `broker alter` writes to the store, which the other events lose.
                 let holds = match way {
                     Way::File => deployment == Deployment::Laptop,
                     Way::BrokerAlter => event == Event::Restart,
