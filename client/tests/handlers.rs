@@ -18,7 +18,7 @@ fn text(message: &Delivery) -> String {
     String::from_utf8(message.body().to_vec()).unwrap()
 }
 
-async fn dead_letters(client: &Client, group: &str) -> i64 {
+async fn dead_letter_count(client: &Client, group: &str) -> i64 {
     let stats = client.admin().topic_stats(&format!("%DLQ%{group}")).await;
     stats.map_or(0, |stats| {
         let queues = stats.offset_table.values();
@@ -68,7 +68,7 @@ async fn an_ordered_message_becomes_a_dead_letter_after_too_many_failures() {
     let expected = expected.map(|(body, attempt)| (body.to_owned(), attempt));
     assert_eq!(*attempts.lock(), expected);
     WAIT.until_async("it is a dead letter", async || {
-        dead_letters(&client, "stuck-consumer").await == 1
+        dead_letter_count(&client, "stuck-consumer").await == 1
     })
     .await;
     consumer.shutdown().await;
@@ -97,7 +97,7 @@ async fn a_message_becomes_a_dead_letter_after_too_many_failures() {
         .await
         .unwrap();
     WAIT.until_async("it is a dead letter", async || {
-        dead_letters(&client, "fails-consumer").await == 1
+        dead_letter_count(&client, "fails-consumer").await == 1
     })
     .await;
     assert_eq!(*attempts.lock(), [0, 1, 2]);
@@ -113,7 +113,7 @@ async fn a_queue_pauses_for_the_time_that_its_handler_returns() {
     producer.send(Message::new("rests", "x")).await.unwrap();
     let times: Arc<Mutex<Vec<std::time::Instant>>> = Arc::default();
     let log = times.clone();
-    // The default pause is an hour in this test.
+    // With this default pause, only the handler's own time lets the test end.
     let consumer =
         reading(&client, "rests-consumer", "rests").suspend_for(Duration::from_secs(3600));
     let consumer = consumer
@@ -171,6 +171,7 @@ async fn hooks_get_the_results_of_handlers_in_the_order_of_their_registration() 
     let consumer = consumer.await.unwrap();
     let bodies = ["works", "fails", "panics", "hangs"];
     fake.deliver("ends", &bodies).await;
+    // Each of four messages causes two calls of each of two hooks.
     WAIT.until_async("all ended", async || log.0.lock().len() == 16)
         .await;
     let ends = ["Done", "Failed", "Panicked", "TimedOut"];
@@ -234,13 +235,15 @@ async fn hooks_get_the_results_of_transactions() {
         .iter()
         .map(|end| end.ext.get("commitOrRollback").unwrap().to_owned())
         .collect();
+    // The wire values of commit, rollback and unknown. A dropped transaction sends nothing.
     assert_eq!(told, ["8", "12", "0"]);
     let expected = [
         ("commit", TransactionState::Commit),
         ("rollback", TransactionState::Rollback),
         ("unknown", TransactionState::Unknown),
     ];
-    let expected = expected.map(|(key, state)| (key.to_owned(), state, false));
+    let checked = false;
+    let expected = expected.map(|(key, state)| (key.to_owned(), state, checked));
     assert_eq!(*log.0.lock(), expected);
 }
 

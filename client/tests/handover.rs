@@ -31,10 +31,10 @@ async fn a_running_member_keeps_its_lock_until_its_slow_job_ends() {
     let handler = || jobs.holding(|message| message.queue_offset() == 0);
     let first = scene.pushing().await.run(handler()).await.unwrap();
     jobs.begun.gets(0..10).await;
-    // The owner's drain counts, not that of the member that waits.
+    // Only the owner's drain time counts, so this one must not hasten the handover.
     let builder = scene.pushing().await.drain(Duration::ZERO);
     let second = builder.run(handler()).await.unwrap();
-    // This takes 3 s. From then on it asks for the locks of crashed members.
+    // The lock is reported after 3 s. From then on, the second member would take it if its owner had crashed.
     problem(second.events(), is_locked).await;
     let is_taken = async || jobs.begun.doubles() > 0;
     assert!(Within::seconds(2).attempt_async(is_taken).await.is_none());
@@ -69,6 +69,7 @@ async fn only_a_concurrent_consumer_takes_the_lock_of_a_crashed_member() {
         Seen::default(),
     );
     let (builder, handler) = (scene.cluster.client_builder(), jobs.holding(|_| true));
+    // Ending this runtime stands for a crash: the member cannot unlock its queues.
     let process = tokio::runtime::Runtime::new().unwrap();
     process.spawn(async move {
         let client = builder.build().await.unwrap();
@@ -152,6 +153,7 @@ async fn a_commit_after_the_drain_is_lost() {
 
 /// A consumer that has consumed a message of queue 0, and cannot commit that queue.
 async fn with_refused_commits(fake: &Fake) -> PushConsumer {
+    // Only the commit of the start offset succeeds.
     fake.script(request::UPDATE_CONSUMER_OFFSET, |commit| {
         match commit.ext.get("commitOffset") {
             Some("0") => Reply::Usual,
@@ -224,6 +226,7 @@ async fn a_member_that_restarts_under_its_name_frees_the_locks_of_its_crashed_ru
     );
     let named = scene.cluster.client_builder().instance("named");
     let (builder, handler) = (named.clone(), jobs.holding(|_| true));
+    // Ending this runtime stands for a crash: the member cannot unlock its queues.
     let process = tokio::runtime::Runtime::new().unwrap();
     process.spawn(async move {
         let client = builder.build().await.unwrap();

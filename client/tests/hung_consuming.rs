@@ -79,6 +79,7 @@ async fn consume_through(filters: &Fake, broker: &Fake) -> PushConsumer {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_is_not_ready_before_its_filter_server_answers() {
     let (broker, filters) = (Fake::start("broker-a").await, Fake::start("filters").await);
+    // A consumer probes a silent server with this request.
     filters.script(request::GET_MIN_OFFSET, |_| Reply::Wait);
     let consumer = consume_through(&filters, &broker).await;
     tokio::select! {

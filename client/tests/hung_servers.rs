@@ -72,8 +72,8 @@ impl TwoBrokers {
     }
 }
 
-/// Sends as often as there are queues.
-async fn survives<T>(send: impl AsyncFn(&Producer) -> minimq_client::Result<T>) {
+/// Sends once for each of the eight queues, half of which are at the hung broker.
+async fn assert_succeeds<T>(send: impl AsyncFn(&Producer) -> minimq_client::Result<T>) {
     let brokers = TwoBrokers::start(SEND_TIMEOUT).await;
     for _ in 0..8 {
         ends(send(&brokers.producer)).await.unwrap();
@@ -82,12 +82,13 @@ async fn survives<T>(send: impl AsyncFn(&Producer) -> minimq_client::Result<T>) 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_kind_of_send_leaves_a_hung_broker() {
+    // For a delay level above 18, the producer first asks the broker for its levels, which hangs too.
     tokio::join!(
-        survives(async |producer| producer.send_batched(message()).await),
-        survives(async |producer| producer.send_batch(vec![message(), message()]).await),
-        survives(async |producer| producer.begin(message()).await),
-        survives(async |producer| producer.send(message().delay_level(19)).await),
-        survives(async |producer| producer.send_oneway(message().delay_level(19)).await),
+        assert_succeeds(async |producer| producer.send_batched(message()).await),
+        assert_succeeds(async |producer| producer.send_batch(vec![message(), message()]).await),
+        assert_succeeds(async |producer| producer.begin(message()).await),
+        assert_succeeds(async |producer| producer.send(message().delay_level(19)).await),
+        assert_succeeds(async |producer| producer.send_oneway(message().delay_level(19)).await),
     );
 }
 
@@ -100,6 +101,7 @@ async fn sends_avoid_a_hung_broker_until_it_answers_again() {
         send().await.unwrap();
         brokers.producer.send_batched(message()).await.unwrap();
     }
+    // Only the first round of sends has tried the four queues of the hung broker.
     assert_eq!(brokers.hung.requests(SEND_MESSAGE_V2).len(), 4);
     brokers.hung.script(SEND_MESSAGE_V2, |_| Reply::Usual);
     brokers.hung.script(DESCRIBE_FOR_SDK, |_| Reply::Usual);
@@ -126,6 +128,7 @@ async fn a_send_stays_with_a_hung_broker_if_its_topic_may_have_a_window() {
         let brokers = TwoBrokers::start(SHORT).await;
         brokers.healthy.script(DESCRIBE_FOR_SDK, move |_| reply());
         let sent = join_all((0..8).map(|_| brokers.producer.send(message()))).await;
+        // Only the sends to the healthy broker's four queues may succeed: another broker would not recognise a repeat.
         assert!(sent.iter().flatten().count() <= 4, "{sent:?}");
     }
 }

@@ -2,7 +2,7 @@
 
 use minimq_client::SerializeType;
 use minimq_protocol::body::{ClientVersions, HeartbeatData, ProducerData};
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::{Command, version};
 use minimq_remoting::ClientConfig;
 
@@ -55,7 +55,10 @@ async fn a_text_that_is_no_version_is_not_shown() {
         let beat = Command::request(request::HEART_BEAT).with_body(data.to_wire());
         let beat = beat.with_ext(ClientVersions::FIELD, text);
         let limit = std::time::Duration::from_secs(40);
-        assert_eq!(remoting.call(&broker, beat, limit).await.unwrap().code, 0);
+        assert_eq!(
+            remoting.call(&broker, beat, limit).await.unwrap().code,
+            response::SUCCESS
+        );
         let found = admin.full_producer_connections("senders", "shown").await;
         let found = found.unwrap();
         assert_eq!(found.extras.of(&found.connection_set[0]), "V4_9_8");

@@ -21,6 +21,8 @@ use crate::support::proxy::Fault;
 use crate::support::scene::{LONG, SHORT, Scene, queue};
 use crate::support::{Cluster, WAIT, ends};
 
+const MASTER_ID: i64 = 0;
+const SLAVE_ID: i64 = 1;
 const TIMEOUT: Duration = Duration::from_millis(400);
 pub(crate) const SETS: [&str; 2] = ["broker-a", "broker-b"];
 
@@ -62,7 +64,10 @@ impl Pair {
         second.beside(first);
         for server in &servers {
             for (code, body) in [
-                (request::GET_BROKER_CLUSTER_INFO, cluster_info(&servers, 0)),
+                (
+                    request::GET_BROKER_CLUSTER_INFO,
+                    cluster_info(&servers, MASTER_ID),
+                ),
                 (
                     request::GET_BROKER_CONFIG,
                     b"timerWheelEnable=true".to_vec(),
@@ -221,7 +226,10 @@ async fn a_change_without_any_master_fails_and_is_retryable() {
         servers, client, ..
     } = Pair::start().await;
     let admin = client.admin();
-    for info in [cluster_info(&servers, 1), cluster_info(&[], 0)] {
+    for info in [
+        cluster_info(&servers, SLAVE_ID),
+        cluster_info(&[], MASTER_ID),
+    ] {
         for server in &servers {
             answer_with_body(server, request::GET_BROKER_CLUSTER_INFO, info.clone());
         }
@@ -249,7 +257,7 @@ async fn payer(client: &Client) -> Producer {
     builder.build().await.unwrap()
 }
 
-/// Returns when the client has noticed.
+/// Makes the server go away, and waits until the client has noticed.
 async fn lose(server: &Fake, client: &Client) {
     server.go_away().await;
     WAIT.until_async("connections are refused", async || {

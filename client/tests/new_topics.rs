@@ -21,7 +21,8 @@ async fn a_new_topic_is_on_all_sets_and_an_existing_one_stays_as_it_is() {
     cluster.start_second_broker().await;
     cluster.topic("OnBoth", 1).await;
     let client = cluster.client().await;
-    for (topic, queues) in [("New", 16), ("New", 16), ("Old", 3)] {
+    let on_both_sets = 2 * 8;
+    for (topic, queues) in [("New", on_both_sets), ("New", on_both_sets), ("Old", 3)] {
         client.create_topic(topic).await.unwrap();
         assert_eq!(queue_count(&client, topic).await, queues);
     }
@@ -31,7 +32,7 @@ async fn a_new_topic_is_on_all_sets_and_an_existing_one_stays_as_it_is() {
     let tenant = cluster.client_builder().namespace("tenant");
     let create = || minimq_client::blocking::Client::new(tenant)?.create_topic("Old");
     tokio::task::spawn_blocking(create).await.unwrap().unwrap();
-    assert_eq!(queue_count(&client, "tenant%Old").await, 16);
+    assert_eq!(queue_count(&client, "tenant%Old").await, on_both_sets);
 
     cluster.stop_broker().await;
     let refusal = async || client.create_topic("Old").await.err();

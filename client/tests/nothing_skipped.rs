@@ -41,7 +41,7 @@ async fn send(client: &Client, producer: &Producer, queue: &MessageQueue, body: 
         .await;
 }
 
-async fn arrives(seen: &Seen, body: &str) {
+async fn until_seen(seen: &Seen, body: &str) {
     WAIT.until_async(body, async || seen.count(body) > 0).await;
 }
 
@@ -70,7 +70,7 @@ async fn a_consumer_of_an_empty_queue_gets_what_was_sent_while_it_was_away() {
     let stored = client.admin().consumer_offset("billing", &queue).await;
     assert_eq!(stored.unwrap(), Some(0));
     let _consumer = run().await.unwrap();
-    arrives(&seen, "meanwhile").await;
+    until_seen(&seen, "meanwhile").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -91,7 +91,7 @@ async fn a_running_consumer_gets_all_of_a_topic_that_was_made_again() {
             .unwrap();
         for body in ["old 0", "old 1", "old 2"] {
             send(&client, &producer, &queue, body).await;
-            arrives(&seen, body).await;
+            until_seen(&seen, body).await;
         }
         let admin = client.admin();
         admin
@@ -106,7 +106,7 @@ async fn a_running_consumer_gets_all_of_a_topic_that_was_made_again() {
             send(&client, &producer, &queue, body).await;
         }
         for body in &bodies {
-            arrives(&seen, body).await;
+            until_seen(&seen, body).await;
         }
         if !broadcast {
             let is_stored =
@@ -143,7 +143,7 @@ async fn an_added_queue_or_broker_is_read_from_the_beginning() {
         })
         .await;
         send(&client, &producer, &first, "first").await;
-        arrives(&seen, "first").await;
+        until_seen(&seen, "first").await;
         if how == "stopped" {
             consumer.shutdown().await;
         }
@@ -171,7 +171,7 @@ async fn an_added_queue_or_broker_is_read_from_the_beginning() {
             };
             admin.create_topic(&address, &config).await.unwrap();
         };
-        // Consumers see the queue only when it has a message.
+        // The queue becomes writable first, so that it already has a message when consumers find it.
         set_queues(queue_id).await;
         let body = format!("at {broker}, {how}");
         send(
@@ -199,7 +199,7 @@ async fn an_added_queue_or_broker_is_read_from_the_beginning() {
                 .await;
             consumer = run().await.unwrap();
         }
-        arrives(&seen, &body).await;
+        until_seen(&seen, &body).await;
         assert_eq!(seen.count("before the group"), 0);
         consumer.shutdown().await;
     });
@@ -231,7 +231,7 @@ async fn with_strict_order_a_key_waits_for_its_broker_or_fails() {
         Ok::<_, Error>((sent.queue.broker_name, sent.queue.queue_id))
     };
     let (near, far) = (("broker-a".to_owned(), 1), ("broker-b".to_owned(), 1));
-    // The hashes of "1" and "3" are 49 and 51.
+    // The hashes of "1" and "3" are 49 and 51, which select the second and the last of the four queues.
     assert_eq!(send(&patient, "3").await.unwrap(), far);
     assert_eq!(
         WAIT.until_async("a send", async || send(&hasty, "3").await.ok())

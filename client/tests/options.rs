@@ -23,8 +23,8 @@ fn pulls(fake: &Fake) -> usize {
         .count()
 }
 
-/// Waits for ten requests with this code. With the default interval this would take minutes.
-async fn ten(fake: &Fake, code: i32) {
+/// With the default intervals, this would take minutes.
+async fn until_ten_requests(fake: &Fake, code: i32) {
     WAIT.until_async("it is done again and again", async || {
         fake.requests(code).len() >= 10
     })
@@ -69,13 +69,15 @@ async fn queues_are_assigned_again_at_the_configured_interval() {
         .run(|_| async {})
         .await
         .unwrap();
-    ten(&fake, request::GET_CONSUMER_LIST_BY_GROUP).await;
+    until_ten_requests(&fake, request::GET_CONSUMER_LIST_BY_GROUP).await;
     // Another member joins. The next assignment leaves half of the queues to it.
     let own = client.client_id().to_owned();
-    let most = || consumer.assignment().len();
-    WAIT.until_async("all are here", async || most() == 5).await;
+    let assigned = || consumer.assignment().len();
+    // The topic has four queues, and the retry topic one.
+    WAIT.until_async("all are here", async || assigned() == 5)
+        .await;
     fake.members(&[&own, "z"]);
-    WAIT.until_async("half is given away", async || most() < 5)
+    WAIT.until_async("half is given away", async || assigned() < 5)
         .await;
     consumer.shutdown().await;
 }
@@ -86,7 +88,7 @@ async fn heartbeats_are_sent_at_the_configured_interval() {
     let client = fake.client_of(fake.client_builder().heartbeat(SHORT)).await;
     let producer = client.producer("beating").build().await.unwrap();
     producer.warm_up(&[TOPIC]).await.unwrap();
-    ten(&fake, request::HEART_BEAT).await;
+    until_ten_requests(&fake, request::HEART_BEAT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -96,7 +98,7 @@ async fn routes_are_fetched_at_the_configured_interval() {
     let client = fake.client_of(builder).await;
     let producer = client.producer("refreshing").build().await.unwrap();
     producer.send(Message::new(TOPIC, "x")).await.unwrap();
-    ten(&fake, request::GET_ROUTEINFO_BY_TOPIC).await;
+    until_ten_requests(&fake, request::GET_ROUTEINFO_BY_TOPIC).await;
 }
 
 #[tokio::test]
@@ -162,6 +164,7 @@ impl Authority {
         Some(self.folder.path().join("trust.pem"))
     }
 
+    /// Returns the paths of the key and of the certificate.
     fn sign(&self, name: &str) -> [Option<PathBuf>; 2] {
         let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new([name.to_owned()]).unwrap();

@@ -290,8 +290,8 @@ async fn seeks_end_during_continuous_rebalancing() {
     consumer.shutdown().await;
 }
 
-/// Every new group reads a young queue from its first message on. With `accessMessageInMemoryMaxRatio=0` no queue
-/// counts as young.
+/// A broker starts a new group at the beginning of a queue whose first message is still in memory. With
+/// `accessMessageInMemoryMaxRatio=0`, no message counts as being in memory.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_group_begins_at_the_end() {
     let cluster = Cluster::start_with(&[("accessMessageInMemoryMaxRatio", "0")]).await;

@@ -27,13 +27,19 @@ fn message(body: &str) -> Message {
     Message::new("topic", body.to_owned())
 }
 
-/// A header field of a send request. The names are single letters.
-fn field<'a>(send: &'a Command, letter: &str) -> &'a str {
-    send.ext.get(letter).unwrap()
+// The header fields of a send request have one-letter names.
+const TOPIC: &str = "b";
+const NEW_TOPIC_QUEUES: &str = "d";
+const SYS_FLAG: &str = "f";
+const FLAG: &str = "h";
+const PROPERTIES: &str = "i";
+
+fn field<'a>(send: &'a Command, name: &str) -> &'a str {
+    send.ext.get(name).unwrap()
 }
 
 fn property(send: &Command, name: &str) -> Option<String> {
-    let properties = Properties::new(field(send, "i"));
+    let properties = Properties::new(field(send, PROPERTIES));
     properties.get(name).map(str::to_owned)
 }
 
@@ -122,7 +128,7 @@ async fn an_unconfirmed_message_is_sent_again_only_if_configured() {
 async fn a_refused_message_is_sent_again_according_to_the_settings() {
     let (fake, client) = start().await;
     let producer = || client.producer("again").timeout(LONG);
-    for (code, again) in [
+    for (code, is_retryable) in [
         (response::SYSTEM_BUSY, true),
         (response::MESSAGE_ILLEGAL, false),
     ] {
@@ -130,7 +136,7 @@ async fn a_refused_message_is_sent_again_according_to_the_settings() {
             Reply::Refusal(code, "no")
         });
         for (builder, expected) in [
-            (producer(), if again { 3 } else { 1 }),
+            (producer(), if is_retryable { 3 } else { 1 }),
             (producer().retries(0), 1),
             (producer().retries(4).retry_codes([code]), 5),
             (producer().retry_codes([]), 1),
@@ -138,7 +144,10 @@ async fn a_refused_message_is_sent_again_according_to_the_settings() {
             let (sent, count) = attempts(&fake, builder).await;
             let error = sent.unwrap_err();
             assert_eq!(count, expected, "{error}");
-            assert_eq!((error.code(), error.is_retryable()), (Some(code), again));
+            assert_eq!(
+                (error.code(), error.is_retryable()),
+                (Some(code), is_retryable)
+            );
         }
     }
 }
@@ -332,6 +341,7 @@ async fn a_shutdown_waits_for_running_sends() {
         let producer = producer.clone();
         tokio::spawn(async move { producer.shutdown().await })
     };
+    // These round trips give the shutdown time to end, if it did not wait.
     for _ in 0..20 {
         client.route("topic").await.unwrap();
     }
@@ -352,6 +362,7 @@ async fn a_new_topic_gets_the_configured_number_of_queues() {
     let (fake, client) = start().await;
     fake.script(request::GET_ROUTEINFO_BY_TOPIC, |command| {
         match command.ext.get("topic") {
+            // A new topic borrows the route of this default topic.
             Some("TBW102") => Reply::Usual,
             _ => Reply::Refusal(response::TOPIC_NOT_EXIST, "no such topic"),
         }
@@ -360,7 +371,7 @@ async fn a_new_topic_gets_the_configured_number_of_queues() {
     let producer = producer.build().await.unwrap();
     producer.send(message("x")).await.unwrap();
     assert_eq!(producer.queues("topic").await.unwrap().len(), 2);
-    assert_eq!(field(&sends(&fake)[0], "d"), "2");
+    assert_eq!(field(&sends(&fake)[0], NEW_TOPIC_QUEUES), "2");
     // If no broker creates topics, the error says so.
     fake.script(request::GET_ROUTEINFO_BY_TOPIC, |_| {
         Reply::Refusal(response::TOPIC_NOT_EXIST, "no such topic")
@@ -385,7 +396,7 @@ async fn a_message_arrives_with_all_its_data() {
     producer.send(message("x")).await.unwrap();
     let sent = sends(&fake);
     let of = |name| property(&sent[0], name);
-    assert_eq!(field(&sent[0], "h"), "7");
+    assert_eq!(field(&sent[0], FLAG), "7");
     for (name, value) in [
         ("TAGS", "t"),
         ("KEYS", "k1 k2"),
@@ -397,7 +408,7 @@ async fn a_message_arrives_with_all_its_data() {
     }
     assert_eq!(property(&sent[1], "WAIT").as_deref(), Some("true"));
     assert_eq!(property(&sent[1], "DELAY"), None);
-    assert_eq!(field(&sent[1], "h"), "0");
+    assert_eq!(field(&sent[1], FLAG), "0");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -420,11 +431,11 @@ async fn bodies_are_compressed_above_the_configured_size_if_they_become_smaller(
         let body = plain.body().clone();
         producer.send(plain).await.unwrap();
         let sent = sends(&fake).pop().unwrap();
-        assert_eq!((field(&sent, "f"), &sent.body), ("0", &body));
+        assert_eq!((field(&sent, SYS_FLAG), &sent.body), ("0", &body));
     }
     producer.send(zeros(100)).await.unwrap();
     let sent = sends(&fake).pop().unwrap();
-    assert_ne!(field(&sent, "f"), "0");
+    assert_ne!(field(&sent, SYS_FLAG), "0");
     assert!(sent.body.len() < 100);
     let never = client.producer("never").compress_from(usize::MAX);
     let never = never.build().await.unwrap();
@@ -479,7 +490,7 @@ async fn a_delay_level_that_the_broker_does_not_have_is_refused() {
     has_levels(60);
     send(60).await.unwrap();
     fake.script(request::GET_BROKER_CONFIG, |_| {
-        Reply::Refusal(1, "no rights")
+        Reply::Refusal(response::SYSTEM_ERROR, "no rights")
     });
     send(61).await.unwrap();
 }
@@ -500,7 +511,7 @@ async fn a_shutdown_sends_the_traces_of_a_producer_that_was_dropped() {
     let sends = fake.requests(request::SEND_MESSAGE_V2);
     let trace = sends
         .iter()
-        .find(|send| send.ext.get("b") == Some("traces"))
+        .find(|send| send.ext.get(TOPIC) == Some("traces"))
         .expect("a trace");
     assert!(String::from_utf8_lossy(&trace.body).contains(&receipt.id.to_string()));
 }

@@ -22,7 +22,7 @@ fn receiver(client: &Client) -> ReceiverBuilder {
         .start_from(StartFrom::Beginning)
 }
 
-fn text(message: &Delivery) -> String {
+fn body_and_attempts(message: &Delivery) -> String {
     format!(
         "{}{}",
         String::from_utf8_lossy(message.body()),
@@ -81,7 +81,7 @@ async fn messages_are_acknowledged_extended_retried_and_rejected_one_by_one() {
     c.reject().await.unwrap();
     d.extend(Duration::from_millis(1)).await.unwrap();
     let again = next().await;
-    assert_eq!(text(&again), "d1");
+    assert_eq!(body_and_attempts(&again), "d1");
     assert!(matches!(d.ack().await, Err(Error::StaleReceipt { .. })));
     again.ack().await.unwrap();
     assert!(matches!(
@@ -91,6 +91,7 @@ async fn messages_are_acknowledged_extended_retried_and_rejected_one_by_one() {
     e.retry_after(Duration::from_millis(10)).await.unwrap();
     next().await.retry().await.unwrap();
     let dead = dead_letters(&client, "G", 2).await;
+    // Each dead letter has its number of attempts and its last error.
     assert_eq!((&dead["c"], dead["e"].0), (&(1, "no use".to_owned()), 2));
     until_consumed(&client).await;
     receiver.shutdown().await;
@@ -213,6 +214,7 @@ async fn a_deployed_filter_judges_new_messages_but_not_those_that_come_again() {
         stream.next().await.unwrap().unwrap(),
         stream.next().await.unwrap().unwrap(),
     ];
+    // Keeps the bodies that have a second byte.
     let long = concat!(
         r#"(module (import "minimq" "body" (func $body (param i32 i32 i32) (result i32))) "#,
         r#"(memory (export "memory") 1)
@@ -232,9 +234,10 @@ async fn a_deployed_filter_judges_new_messages_but_not_those_that_come_again() {
     for _ in 0..3 {
         let message = stream.next().await.unwrap().unwrap();
         message.ack().await.unwrap();
-        got.push(text(&message));
+        got.push(body_and_attempts(&message));
     }
     got.sort();
+    // The first "1" and "22" come again, with one attempt. Of the two new messages, only "22" passes.
     assert_eq!(got, ["11", "220", "221"]);
     assert!(
         receiver

@@ -95,6 +95,7 @@ async fn an_ordered_consumer_whose_locks_have_expired_gets_them_back() {
 
     cluster.stop_broker().await;
     tokio::time::pause();
+    // A lease is valid for 30 s.
     tokio::time::advance(Duration::from_secs(31)).await;
     tokio::time::resume();
     cluster.start_broker().await;
@@ -133,6 +134,7 @@ async fn a_lost_broker_costs_one_request_a_second_however_many_topics_it_had() {
     let subscribe = |all: PullConsumerBuilder, n| all.subscribe(format!("t{n}"), Filter::all());
     let consumer = (0..10).fold(client.pull_consumer("readers"), subscribe);
     let consumer = consumer.start().await.unwrap();
+    // Ten topics, each with four queues at each of two brokers.
     WAIT.until_async("all queues", async || consumer.assignment().len() == 80)
         .await;
 
@@ -158,5 +160,6 @@ async fn the_queues_of_a_topic_without_a_route_ask_for_it_together() {
         .await;
     let unknown = |_: &_| Reply::Refusal(response::TOPIC_NOT_EXIST, "no route");
     fake.script(request::GET_ROUTEINFO_BY_TOPIC, unknown);
+    // The client's shortest time between two route refreshes that errors trigger.
     routes_are_asked_for_once_in(Duration::from_millis(700), &fake, &client).await;
 }

@@ -93,8 +93,11 @@ async fn every_kind_of_send_arrives_once() {
     }
     assert_eq!(ids.len(), 20, "each message has its own place");
 
-    WAIT.until_async("all messages arrive", async || seen.len() == 29)
-        .await;
+    let sent_before_batched = 9;
+    WAIT.until_async("all messages arrive", async || {
+        seen.len() == sent_before_batched + 20
+    })
+    .await;
     assert_eq!(seen.count(&long), 1);
     assert!(seen.bodies().iter().all(|body| seen.count(body) == 1));
     consumer.shutdown().await;

@@ -15,7 +15,7 @@ async fn send(client: &Client, count: usize) {
 }
 
 /// Waits until the slave has this many messages and their topic.
-async fn has_copied(slave: &LocalBroker, count: i64) {
+async fn until_copied(slave: &LocalBroker, count: i64) {
     WAIT.until_async("the slave has all", async || {
         let queues = slave.state().store.queues().of_topic("orders");
         let ends = queues.iter().map(|queue| queue.max_offset());
@@ -24,8 +24,7 @@ async fn has_copied(slave: &LocalBroker, count: i64) {
     .await;
 }
 
-/// Number of messages that consumers got from a broker.
-async fn given(client: &Client, broker: &LocalBroker) -> i64 {
+async fn messages_read_from(client: &Client, broker: &LocalBroker) -> i64 {
     let figures = client
         .admin()
         .broker_runtime(broker.running().advertised())
@@ -40,7 +39,7 @@ async fn consumers_read_from_a_slave_while_its_master_is_away() {
     let mut slave = cluster.start_slave().await;
     let client = cluster.client().await;
     send(&client, 10).await;
-    has_copied(&slave, 10).await;
+    until_copied(&slave, 10).await;
     cluster.stop_broker().await;
     let seen = Seen::default();
     let consumer = counting(&client, "billing", "orders", Filter::all(), &seen).await;
@@ -63,12 +62,12 @@ async fn a_master_sends_consumers_that_are_far_behind_to_its_slave() {
     let client = cluster.client().await;
     // More than one pull brings.
     send(&client, 300).await;
-    has_copied(&slave, 300).await;
+    until_copied(&slave, 300).await;
     let seen = Seen::default();
     let consumer = counting(&client, "billing", "orders", Filter::all(), &seen).await;
     WAIT.until_async("all are consumed", async || seen.len() == 300)
         .await;
-    assert!(given(&client, &slave).await > 0);
+    assert!(messages_read_from(&client, &slave).await > 0);
     consumer.shutdown().await;
     slave.stop().await;
 }

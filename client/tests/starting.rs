@@ -74,7 +74,8 @@ async fn ends_that_a_broker_names_after_the_start_of_a_receiver_do_not_count() {
     (0..4).for_each(|_| fake.answer_one());
     let is_for_topic = |request: &minimq_protocol::Command| request.ext.get("topic") == Some("T");
     let first = fake.first("a receive", request::POP_MESSAGE, is_for_topic);
-    assert_eq!(first.await.ext.get("initMode"), Some("0"));
+    let from_beginning = "0";
+    assert_eq!(first.await.ext.get("initMode"), Some(from_beginning));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -67,7 +67,7 @@ impl Case {
         format!("{self:?}").replace(['(', ')'], "-")
     }
 
-    /// The others are reported after a minute.
+    /// Whether the application fails with [`REASON`], which the report must then contain.
     fn fails_with_reason(self) -> bool {
         matches!(
             self,
@@ -225,6 +225,7 @@ async fn every_kind_of_consumer_reports_a_stuck_message_until_it_is_done() {
     assert_eq!(Vec::from_iter(silent.iter().map(|(case, _)| *case)), []);
 
     repair.cancel();
+    // A dropped message stays invisible for an hour, so the repair cannot reach it.
     let (group, queue) = (Case::ReceiverDrops.group(), crate::support::scene::queue(0));
     admin.move_to_dead_letters(&group, &queue, 0).await.unwrap();
     for (case, status) in consumers {

@@ -39,7 +39,7 @@ async fn start(fake: &Fake, max_in_flight: u32) -> (Client, Producer) {
     (client, producer)
 }
 
-async fn fails_within<T>(timeout: Duration, send: impl Future<Output = Result<T>>) {
+async fn assert_fails_within<T>(timeout: Duration, send: impl Future<Output = Result<T>>) {
     let started = Instant::now();
     assert!(send.await.is_err());
     assert!(
@@ -58,7 +58,7 @@ async fn overload<T>(max_in_flight: u32, send: impl AsyncFn(&Producer, u64) -> R
     tokio::time::pause();
     join_all((0..40).map(async |number| {
         sleep(Duration::from_secs(number)).await;
-        fails_within(TIMEOUT, send(&producer, number)).await;
+        assert_fails_within(TIMEOUT, send(&producer, number)).await;
     }))
     .await;
 }
@@ -94,7 +94,7 @@ async fn a_keyed_message_whose_time_is_over_is_not_sent_and_fails_no_other_key()
         b"fresh" => Reply::Usual,
         _ => Reply::Wait,
     });
-    // These keys have the same queue. A delayed message shares no batch.
+    // The keys "0", "4" and "8" hash to the same queue. A delayed message shares no batch, so the others wait for it.
     let first = producer.send_keyed_batched("0", message().delay_level(1));
     let late = producer.send_keyed_batched("4", message());
     let fresh = async {
@@ -123,8 +123,8 @@ async fn the_wait_for_the_deduplication_lookup_of_another_send_counts() {
     let short = Duration::from_millis(300);
     tokio::join!(
         biased;
-        fails_within(TIMEOUT, producer.send(message().dedup_id("a"))),
-        fails_within(short, producer.request(message().dedup_id("b"), short)),
+        assert_fails_within(TIMEOUT, producer.send(message().dedup_id("a"))),
+        assert_fails_within(short, producer.request(message().dedup_id("b"), short)),
     );
 }
 
@@ -154,18 +154,18 @@ async fn without_master() -> (Fake, Producer) {
 async fn the_search_for_a_master_counts_for_a_one_way_send() {
     let (_fake, producer) = without_master().await;
     sleep(ROUTE_IS_OLD).await;
-    fails_within(TIMEOUT, producer.send_oneway(message())).await;
+    assert_fails_within(TIMEOUT, producer.send_oneway(message())).await;
 }
 
 #[tokio::test]
 async fn the_search_for_a_master_counts_for_a_recall() {
     let (_fake, producer) = without_master().await;
     sleep(ROUTE_IS_OLD).await;
-    fails_within(TIMEOUT, producer.recall(&recall_handle())).await;
+    assert_fails_within(TIMEOUT, producer.recall(&recall_handle())).await;
 }
 
 #[tokio::test]
 async fn the_refresh_of_the_route_between_attempts_counts_for_a_recall() {
     let (_fake, producer) = without_master().await;
-    fails_within(TIMEOUT, producer.recall(&recall_handle())).await;
+    assert_fails_within(TIMEOUT, producer.recall(&recall_handle())).await;
 }

@@ -43,12 +43,12 @@ impl Ends {
             rounds: 0,
             clients: [sending, consuming],
         };
-        ends.all_pulled(Instant::now()).await;
+        ends.assert_all_pulled(Instant::now()).await;
         ends
     }
 
-    /// Every queue is pulled, in time.
-    async fn all_pulled(&mut self, since: Instant) {
+    /// Sends a message to each queue, and fails unless all arrive within [`MOST`] after `since`.
+    async fn assert_all_pulled(&mut self, since: Instant) {
         self.rounds += 1;
         for id in 0..QUEUES {
             let queue = MessageQueue::new(self.topic, "broker-a", id);
@@ -86,18 +86,18 @@ async fn every_queue_is_pulled_in_time_after_restarts_moves_and_outages() {
     // The broker returns at the same address, and then at another one.
     cluster.stop_broker().await;
     cluster.start_broker().await;
-    ends.all_pulled(Instant::now()).await;
+    ends.assert_all_pulled(Instant::now()).await;
     cluster.move_broker().await;
-    ends.all_pulled(Instant::now()).await;
+    ends.assert_all_pulled(Instant::now()).await;
     // The name server is away twice. The second time, the broker moves meanwhile.
     cluster.stop_name_server().await;
-    ends.all_pulled(Instant::now()).await;
+    ends.assert_all_pulled(Instant::now()).await;
     cluster.start_name_server().await;
-    ends.all_pulled(Instant::now()).await;
+    ends.assert_all_pulled(Instant::now()).await;
     cluster.stop_name_server().await;
     cluster.move_broker().await;
     cluster.start_name_server().await;
-    ends.all_pulled(Instant::now()).await;
+    ends.assert_all_pulled(Instant::now()).await;
     ends.end().await;
 }
 
@@ -112,6 +112,6 @@ async fn all_queues_are_pulled_after_connections_died_silently() {
     // Both at once, and neither end is told.
     names.set(Fault::Stale);
     proxy.set(Fault::Stale);
-    ends.all_pulled(Instant::now()).await;
+    ends.assert_all_pulled(Instant::now()).await;
     ends.end().await;
 }

@@ -26,6 +26,7 @@ pub fn reading(client: &Client, group: &str, topic: &str) -> PushConsumerBuilder
         .start_from(StartFrom::Beginning)
 }
 
+/// A handler that adds each message to `seen`.
 pub fn writing(seen: &Seen) -> impl Fn(Delivery) -> std::future::Ready<()> + Send + Sync + 'static {
     let seen = seen.clone();
     move |message| {

@@ -18,7 +18,7 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::json::Flavour;
 use minimq_protocol::message::RecordFields;
-use minimq_protocol::{Command, crc};
+use minimq_protocol::{Command, crc, perm};
 use minimq_remoting::{
     Answers, Connection, Responder, Server, ServerConfig, ServerHandle, ServerTls, Service,
 };
@@ -30,6 +30,7 @@ use super::WAIT;
 /// The store time of the messages that [`Fake::deliver`] makes.
 pub const STORED_MS: i64 = 1_700_000_000_001;
 
+/// How a fake answers a request.
 pub enum Reply {
     /// With its default answer.
     Usual,
@@ -68,6 +69,7 @@ pub struct Fake {
 
 struct State {
     broker: String,
+    /// Its own address, as its routes name it.
     own: Mutex<String>,
     /// Whether its routes name it as a filter server.
     filters: Mutex<bool>,
@@ -143,10 +145,12 @@ impl Fake {
         self.members(&[client_id]);
     }
 
+    /// Sets the members that it lists for every group.
     pub fn members(&self, client_ids: &[&str]) {
         *self.state.members.lock() = client_ids.iter().map(|id| (*id).to_owned()).collect();
     }
 
+    /// Sets whether its routes name it as a filter server, which they do at first.
     pub fn filters(&self, on: bool) {
         *self.state.filters.lock() = on;
     }
@@ -237,6 +241,7 @@ impl Fake {
         find().unwrap()
     }
 
+    /// Number of pulls that wait for messages.
     pub fn held(&self) -> usize {
         self.state.held.lock().len()
     }
@@ -458,7 +463,7 @@ impl State {
         brokers.extend(self.beside.lock().iter().cloned());
         let queue_data = |(name, _): &(String, String)| QueueData {
             broker_name: name.clone(),
-            perm: 6,
+            perm: perm::READ | perm::WRITE,
             read_queue_nums: queues,
             write_queue_nums: queues,
             ..QueueData::default()

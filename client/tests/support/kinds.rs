@@ -144,6 +144,7 @@ impl Member {
     }
 }
 
+/// Waits for an event that is `wanted`.
 pub async fn event(mut events: ConsumerEvents, wanted: impl Fn(&ConsumerEvent) -> bool) {
     let find = async { while !wanted(&events.next().await.expect("more events")) {} };
     tokio::time::timeout(WAIT.0, find)
@@ -151,6 +152,7 @@ pub async fn event(mut events: ConsumerEvents, wanted: impl Fn(&ConsumerEvent) -
         .expect("the event comes");
 }
 
+/// Waits for the report of a problem whose error is `wanted`.
 pub async fn problem(events: ConsumerEvents, wanted: fn(&Error) -> bool) {
     event(events, |event| {
         matches!(

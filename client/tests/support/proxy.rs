@@ -1,4 +1,4 @@
-//! A proxy that causes faults: it delays or discards data, and cuts connections.
+//! A proxy that causes faults: it delays or holds back data, and cuts connections.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,9 +15,9 @@ pub enum Fault {
     None,
     /// It delays answers by this time.
     Delay(Duration),
-    /// It discards all data, but keeps connections open.
+    /// It passes no data, but keeps connections open. The data goes on when the fault ends.
     BlackHole,
-    /// It discards all data of connections that are open now. New connections work.
+    /// As `BlackHole`, for the connections that are open now. New connections work.
     Stale,
     /// It closes every connection after this many bytes of answers.
     CutAfter(usize),
@@ -90,13 +90,13 @@ impl Drop for Proxy {
 }
 
 async fn both_ways(inbound: TcpStream, outbound: TcpStream, watched: watch::Receiver<Fault>) {
-    let fresh = *watched.borrow() == Fault::Stale;
+    let opened_while_stale = *watched.borrow() == Fault::Stale;
     let (from_client, to_client) = inbound.into_split();
     let (from_server, to_server) = outbound.into_split();
     // If one direction ends, both are closed.
     tokio::select! {
-        () = pass(from_client, to_server, watched.clone(), (false, fresh)) => {}
-        () = pass(from_server, to_client, watched, (true, fresh)) => {}
+        () = pass(from_client, to_server, watched.clone(), (false, opened_while_stale)) => {}
+        () = pass(from_server, to_client, watched, (true, opened_while_stale)) => {}
     }
 }
 
@@ -104,13 +104,13 @@ async fn pass(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     mut watched: watch::Receiver<Fault>,
-    (answers, fresh): (bool, bool),
+    (carries_answers, opened_while_stale): (bool, bool),
 ) {
     let mut buffer = vec![0; 16 * 1024];
     let mut left = None;
     loop {
         let fault = match *watched.borrow_and_update() {
-            Fault::Stale if fresh => Fault::None,
+            Fault::Stale if opened_while_stale => Fault::None,
             Fault::Stale => Fault::BlackHole,
             fault => fault,
         };
@@ -128,8 +128,8 @@ async fn pass(
         let Ok(read @ 1..) = read else { return };
         let mut passed = read;
         match fault {
-            Fault::Delay(time) if answers => tokio::time::sleep(time).await,
-            Fault::CutAfter(bytes) if answers => {
+            Fault::Delay(time) if carries_answers => tokio::time::sleep(time).await,
+            Fault::CutAfter(bytes) if carries_answers => {
                 let rest = left.unwrap_or(bytes);
                 passed = read.min(rest);
                 left = Some(rest - passed);

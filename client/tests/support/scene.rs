@@ -27,6 +27,7 @@ pub struct Scene {
 }
 
 impl Scene {
+    /// The topic gets one message for each of `numbers`, with that number as its body.
     pub async fn start(queues: i32, numbers: Range<usize>) -> Self {
         let scene = Self::on(Self::cold_cluster().await, queues).await;
         scene.send(numbers).await;

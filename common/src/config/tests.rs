@@ -598,6 +598,7 @@ fn readers_see_whole_updates_only() {
         });
         while !writer.is_finished() {
             let values = config.get();
+            // The two values differ only in their defaults.
             if values.held != 100 || values.store.flush_interval_ms != 500 {
                 assert_eq!(
                     i64::from(values.held),

@@ -5,7 +5,7 @@ use minimq_filter_engine::{Failure, FilterContext, internal};
 use crate::filters::message;
 use crate::support::engine;
 
-/// A module whose function `$explain` gives `text` as the text of its error.
+/// A module whose function `$explain` gives `text` as the text of its error, by logging it at level -2.
 fn module(text: &[u8], functions: &str) -> Vec<u8> {
     let data = String::from_iter(text.iter().map(|byte| format!("\\{byte:02x}")));
     let module = format!(
@@ -36,6 +36,7 @@ fn own_error(rest: &str) -> String {
 
 #[test]
 fn a_code_of_the_sdk_shows_as_its_author_wrote_it() {
+    // The SDK returns an author's code n, from 1 to 1,000,000, as -100 - n. -100 itself means no code.
     for (code, shown) in [
         (-99, " -99"),
         (-101, " 1"),
@@ -71,6 +72,7 @@ fn a_text_becomes_one_bounded_line() {
         let results = results(text, "(call $explain) i32.const -100");
         assert_eq!(results, [Err(own_error(shown))]);
     };
+    // A text has at most 1024 bytes: 340 characters of three bytes, and the ellipsis.
     check(b"", "");
     check("a\nb\x1bc\x01d\u{202e}e".as_bytes(), ": a b c d e");
     check(&[b'x'; 1024], &format!(": {}", "x".repeat(1024)));

@@ -44,7 +44,7 @@ fn load(path: &Path) -> Instance {
     start(&std::fs::read(path).unwrap_or_else(|error| panic!("{}: {error}", path.display())))
 }
 
-/// As TinyGo, Emscripten and C++ make them: what the language needs is set up by an export of its own.
+/// Modules of TinyGo, Emscripten and C++ have an export that sets up the runtime of their language.
 #[test]
 fn a_module_is_set_up_once_before_its_other_exports_are_called() {
     let initialize = "(func (export \"_initialize\") (call $constructors))";
@@ -116,7 +116,7 @@ fn keeps_orders_from_new_zealand(path: &Path) {
             "{body}"
         );
     }
-    // Many, one after the other: what the guest allocates it frees.
+    // The guest must free what it allocates, so its memory stays small over many large messages.
     let order = message(
         &[],
         format!(
@@ -130,7 +130,7 @@ fn keeps_orders_from_new_zealand(path: &Path) {
     }
     drop(batch);
     assert!(instance.memory() < 4 << 20, "{}", instance.memory());
-    // Small objects take the most memory.
+    // Small objects take the most memory. With its comma each has 9 bytes, so the body has just under 4 MiB.
     let items = vec![r#"{"id":1}"#; (4 << 20) / 9 - 10].join(",");
     let largest = format!(r#"{{"items":[{items}],"customer":{{"country":"NZ"}}}}"#);
     assert_eq!(

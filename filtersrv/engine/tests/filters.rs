@@ -11,9 +11,23 @@ use minimq_filter_engine::{
 use minimq_protocol::compression::CompressionType;
 use minimq_protocol::message::{MessageView, RecordFields};
 use minimq_protocol::properties::PropertiesBuf;
+use minimq_protocol::sys_flag::message::COMPRESSED;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::support::engine;
+
+// Error codes and selectors of the ABI. Compiled filters depend on the values, so they are repeated here.
+const ABSENT: i32 = -1;
+const NOT_A_NUMBER: i32 = -3;
+const UNKNOWN_SELECTOR: i32 = -4;
+const BODY_NOT_DECODABLE: i32 = -5;
+const TAGS: i64 = 2;
+const MESSAGE_ID: i64 = 4;
+const BODY_LEN: i64 = 8;
+const STORED_BODY_LEN: i64 = 9;
+
+/// The address at which the module of [`asks`] expects the bytes that a host function writes.
+const OUT: i64 = 64;
 
 fn module(imports: &[(&str, &str)], code: &str) -> String {
     let imports: String = imports
@@ -100,7 +114,7 @@ fn the_example_keeps_every_third_above_ten() {
     assert_eq!(kept, (12..100).step_by(3).collect::<Vec<_>>());
     assert!(!batch.run(&message(&[], b"x", 0)).unwrap());
     let not_a_number = message(&[("SequenceId", "twelve")], b"x", 0);
-    assert_eq!(batch.run(&not_a_number), Err(Failure::Guest(-3)));
+    assert_eq!(batch.run(&not_a_number), Err(Failure::Guest(NOT_A_NUMBER)));
     assert!(
         !batch.is_spent(),
         "the guest's own error leaves the instance usable"
@@ -256,13 +270,14 @@ fn each_refusal_names_the_fault() {
 #[test]
 fn damaged_and_oversized_binaries_are_refused() {
     let binary = wat::parse_str(SEQUENCE_ID).unwrap();
-    // Cut between two sections, what is before may be a module too.
+    // A binary that is cut between two sections may still be a valid module.
     let ends = section_ends(&binary);
     for length in (0..binary.len()).filter(|length| !ends.contains(length)) {
         assert!(engine_refuses(&binary[..length]), "cut at {length}");
     }
     let mut flipped = binary.clone();
-    flipped[4] = 9;
+    let version_at = 4;
+    flipped[version_at] = 9;
     assert!(engine_refuses(&flipped));
     let mut huge = binary;
     huge.resize(16 * 1024 * 1024, 0);
@@ -279,6 +294,7 @@ fn damaged_and_oversized_binaries_are_refused() {
 /// Where the sections of a binary end whose sections are all shorter than 128 bytes.
 fn section_ends(binary: &[u8]) -> Vec<usize> {
     let mut ends = Vec::new();
+    // After the magic number and the version, each section has a byte for its id and one for its length.
     let mut at = 8;
     while let Some(length) = binary.get(at + 1) {
         assert!(*length < 128);
@@ -293,8 +309,8 @@ fn engine_refuses(upload: &[u8]) -> bool {
     ENGINE.with(|engine| engine.compile(upload).is_err())
 }
 
-/// A module that calls a host function with these arguments. It compares the bytes that the function writes at address
-/// 64 with `expected`.
+/// A module that calls a host function with these arguments. Its memory has the names "colour" at 0 and "price" at 7.
+/// It fails with -1000 unless the bytes at [`OUT`] are `expected`, and else with -100 minus the function's result.
 fn asks(function: &str, form: &str, arguments: &str, expected: &[u8]) -> String {
     let hex: String = expected.iter().map(|b| format!("\\{b:02x}")).collect();
     format!(
@@ -354,36 +370,41 @@ fn a_filter_can_read_all_data_of_a_message() {
         0,
     );
     let property = |at, length, expected: &[u8]| {
-        answer_of("property", &constants(&[at, length, 64, 100]), expected, &m)
+        answer_of(
+            "property",
+            &constants(&[at, length, OUT, 100]),
+            expected,
+            &m,
+        )
     };
     assert_eq!(property(0, 6, b"green"), 5);
-    assert_eq!(property(14, 4, b""), -1);
+    assert_eq!(property(14, 4, b""), ABSENT);
     // No more than the room given is written.
     assert_eq!(
-        answer_of("property", &constants(&[0, 6, 64, 2]), b"gr\0\0", &m),
+        answer_of("property", &constants(&[0, 6, OUT, 2]), b"gr\0\0", &m),
         5
     );
     assert_eq!(
         answer_of(
             "property_f64",
-            &constants(&[7, 5, 64]),
+            &constants(&[7, 5, OUT]),
             &12.5f64.to_le_bytes(),
             &m
         ),
         0
     );
     assert_eq!(
-        answer_of("property_i64", &constants(&[7, 5, 64]), b"", &m),
-        -3
+        answer_of("property_i64", &constants(&[7, 5, OUT]), b"", &m),
+        NOT_A_NUMBER
     );
     assert_eq!(answer_of("property_count", "", b"", &m), 5);
     assert_eq!(
-        answer_of("property_name", &constants(&[1, 64, 100]), b"price", &m),
+        answer_of("property_name", &constants(&[1, OUT, 100]), b"price", &m),
         5
     );
     assert_eq!(
-        answer_of("property_name", &constants(&[5, 64, 100]), b"", &m),
-        -1
+        answer_of("property_name", &constants(&[5, OUT, 100]), b"", &m),
+        ABSENT
     );
     let offset_id = m.message_id().to_string();
     for (which, text) in [
@@ -397,10 +418,14 @@ fn a_filter_can_read_all_data_of_a_message() {
         (7, offset_id.as_str()),
         (8, "org.example.MyFilter"),
     ] {
-        let answer = answer_of("text", &constants(&[which, 64, 500]), text.as_bytes(), &m);
+        let answer = answer_of("text", &constants(&[which, OUT, 500]), text.as_bytes(), &m);
         assert_eq!(answer, text.len() as i32, "text {which}");
     }
-    assert_eq!(answer_of("text", &constants(&[9, 64, 100]), b"", &m), -4);
+    assert_eq!(
+        answer_of("text", &constants(&[9, OUT, 100]), b"", &m),
+        UNKNOWN_SELECTOR
+    );
+    // The selectors are those of `abi::number`, and the values those that `message` sets.
     for (which, number) in [
         (0, 3),
         (1, 40),
@@ -418,20 +443,34 @@ fn a_filter_can_read_all_data_of_a_message() {
     ] {
         let answer = answer_of(
             "number",
-            &constants(&[which, 64]),
+            &constants(&[which, OUT]),
             &i64::to_le_bytes(number),
             &m,
         );
         assert_eq!(answer, 0, "number {which}");
     }
-    assert_eq!(answer_of("number", &constants(&[13, 64]), b"", &m), -4);
-    assert_eq!(answer_of("body", &constants(&[4, 64, 100]), b"body", &m), 4);
-    assert_eq!(answer_of("body", &constants(&[100, 64, 100]), b"", &m), 0);
+    assert_eq!(
+        answer_of("number", &constants(&[13, OUT]), b"", &m),
+        UNKNOWN_SELECTOR
+    );
+    assert_eq!(
+        answer_of("body", &constants(&[4, OUT, 100]), b"body", &m),
+        4
+    );
+    assert_eq!(answer_of("body", &constants(&[100, OUT, 100]), b"", &m), 0);
     let bare = message(&[], b"x", 0);
-    assert_eq!(answer_of("text", &constants(&[2, 64, 9]), b"", &bare), -1);
+    assert_eq!(
+        answer_of("text", &constants(&[TAGS, OUT, 9]), b"", &bare),
+        ABSENT
+    );
     let id = bare.message_id().to_string();
     assert_eq!(
-        answer_of("text", &constants(&[4, 64, 99]), id.as_bytes(), &bare),
+        answer_of(
+            "text",
+            &constants(&[MESSAGE_ID, OUT, 99]),
+            id.as_bytes(),
+            &bare
+        ),
         id.len() as i32
     );
 }
@@ -445,30 +484,44 @@ fn bodies_are_decompressed_on_demand_and_never_beyond_the_limit() {
         CompressionType::Zstd,
     ] {
         let stored = kind.compress(plain.as_bytes(), 5).unwrap();
-        let m = message(&[], &stored, kind.sys_flag() | 1);
+        let m = message(&[], &stored, kind.sys_flag() | COMPRESSED);
         assert_eq!(
-            answer_of("body", &constants(&[13, 64, 13]), b"compressible ", &m),
+            answer_of("body", &constants(&[13, OUT, 13]), b"compressible ", &m),
             13
         );
         let length = (plain.len() as i64).to_le_bytes();
-        assert_eq!(answer_of("number", &constants(&[8, 64]), &length, &m), 0);
+        assert_eq!(
+            answer_of("number", &constants(&[BODY_LEN, OUT]), &length, &m),
+            0
+        );
         let stored_length = (stored.len() as i64).to_le_bytes();
         assert_eq!(
-            answer_of("number", &constants(&[9, 64]), &stored_length, &m),
+            answer_of(
+                "number",
+                &constants(&[STORED_BODY_LEN, OUT]),
+                &stored_length,
+                &m
+            ),
             0
         );
     }
-    let garbage = message(&[], b"not zlib at all", 1);
+    let garbage = message(&[], b"not zlib at all", COMPRESSED);
     assert_eq!(
-        answer_of("body", &constants(&[0, 64, 10]), b"", &garbage),
-        -5
+        answer_of("body", &constants(&[0, OUT, 10]), b"", &garbage),
+        BODY_NOT_DECODABLE
     );
-    assert_eq!(answer_of("number", &constants(&[8, 64]), b"", &garbage), -5);
+    assert_eq!(
+        answer_of("number", &constants(&[BODY_LEN, OUT]), b"", &garbage),
+        BODY_NOT_DECODABLE
+    );
     let bomb = CompressionType::Zlib
         .compress(&vec![0; 64 << 20], 9)
         .unwrap();
-    let bomb = message(&[], &bomb, CompressionType::Zlib.sys_flag() | 1);
-    assert_eq!(answer_of("body", &constants(&[0, 64, 10]), b"", &bomb), -5);
+    let bomb = message(&[], &bomb, CompressionType::Zlib.sys_flag() | COMPRESSED);
+    assert_eq!(
+        answer_of("body", &constants(&[0, OUT, 10]), b"", &bomb),
+        BODY_NOT_DECODABLE
+    );
 }
 
 #[test]
@@ -484,7 +537,7 @@ fn the_time_to_decompress_a_body_does_not_count_against_the_filter() {
     .unwrap();
     let kind = CompressionType::Zlib;
     let stored = kind.compress(&vec![0; LEN], 1).unwrap();
-    let large = message(&[], &stored, kind.sys_flag() | 1);
+    let large = message(&[], &stored, kind.sys_flag() | COMPRESSED);
     // The limit is checked at the head of a loop.
     let after_reading = |again: i32| {
         let code = format!(
@@ -573,7 +626,7 @@ fn recursion_traps_and_memory_stays_within_its_limit() {
     let engine = engine();
     let filter = engine.compile(recursion.as_bytes()).unwrap();
     assert!(matches!(verdict(&filter, &m), Err(Failure::Trapped(text)) if text.contains("stack")));
-    // Grows until refused and answers the pages it has.
+    // Grows by 16 pages until it is refused, and returns minus its size: 1 + 15 * 16 of the 256 pages allowed.
     let bomb = module(
         &[],
         "(loop (br_if 0 (i32.ne (memory.grow (i32.const 16)) (i32.const -1))))
@@ -596,6 +649,7 @@ fn recursion_traps_and_memory_stays_within_its_limit() {
 fn instances_and_their_memory_are_bounded_over_all_filters() {
     let config = EngineConfig {
         max_instances: 3,
+        // Two instances of one page each.
         max_total_memory: 2 << 16,
         ..EngineConfig::default()
     };
@@ -632,6 +686,7 @@ fn instances_and_their_memory_are_bounded_over_all_filters() {
 
 #[test]
 fn an_abort_of_assemblyscript_is_a_failure_with_its_text_on_one_line() {
+    // AssemblyScript stores a string as UTF-16, after four bytes with its length in bytes: here 0x12.
     let units: String = "bad\ninput"
         .encode_utf16()
         .map(|u| format!("\\{:02x}\\{:02x}", u & 255, u >> 8))
@@ -689,6 +744,7 @@ fn the_limits_grow_with_the_body_that_a_filter_reads_and_no_further() {
     let engine = Engine::new(EngineConfig::default()).unwrap();
     let large = message(&[], &vec![b'x'; 1 << 20], 0);
     let endless = "(loop (br 0)) (i32.const 1)";
+    // 10 ms, and as much again for each 64 KiB read. Reading the same bytes again adds nothing.
     for (bytes, times, ms) in [(100, 1, 10), (1 << 17, 1, 30), (1 << 20, 3, 170)] {
         let filter = engine
             .compile(after_reading(bytes, times, endless).as_bytes())
@@ -707,6 +763,7 @@ fn the_limits_grow_with_the_body_that_a_filter_reads_and_no_further() {
             Err(Failure::TimedOut(limit))
         );
     }
+    // 16 MiB, and as much again for each 256 KiB read, so 80 MiB for the whole body.
     for (bytes, mib, fits) in [(100, 17, false), (1 << 20, 79, true), (1 << 20, 81, false)] {
         let grow = format!(
             "(i32.ge_s (memory.grow (i32.const {})) (i32.const 0))",

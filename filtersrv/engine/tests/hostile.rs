@@ -59,7 +59,7 @@ fn verdict_in(engine: &Engine, module: &str) -> Result<bool, Failure> {
     verdict
 }
 
-fn traps(module: &str, with: &str) {
+fn assert_traps(module: &str, with: &str) {
     match verdict(module) {
         Err(Failure::Trapped(text)) => assert!(text.contains(with), "{text}"),
         other => panic!("{other:?} of {module}"),
@@ -109,7 +109,7 @@ fn modules_that_cannot_start_are_refused_with_the_reason() {
 #[test]
 fn memory_that_was_refused_is_not_counted() {
     let engine = engine();
-    // Beyond the module's own maximum; and beyond what any memory can be, behind one that was had.
+    // The first module grows beyond its own maximum. The second grows by 9 pages, and then beyond any memory's size.
     for (maximum, code, pages) in [
         (2, "(drop (memory.grow (i32.const 200)))", 1),
         (
@@ -205,7 +205,7 @@ fn unsupported_imports_and_exports_are_refused() {
 
 #[test]
 fn memory_and_table_grow_to_their_limits_and_no_further() {
-    // It may say that it wants more than it will ever get.
+    // A module may declare a maximum beyond the limit of 256 pages. These filters return minus the size they reach.
     let greedy = format!(
         "(module (memory (export \"memory\") 1 65536) {MARKER}
            (func (export \"filter\") (result i32)
@@ -213,6 +213,7 @@ fn memory_and_table_grow_to_their_limits_and_no_further() {
              (i32.sub (i32.const 0) (memory.size))))"
     );
     assert_eq!(verdict(&greedy), Err(Failure::Guest(-256)));
+    // A refused `memory.grow` gives -1, so this filter returns -2.
     let grow = |by: &str| filter(&format!("(i32.sub (memory.grow {by}) (i32.const 1))"));
     for by in ["(i32.const -1)", "(i32.const 256)", "(i32.const 65536)"] {
         assert_eq!(verdict(&grow(by)), Err(Failure::Guest(-2)), "{by}");
@@ -223,7 +224,7 @@ fn memory_and_table_grow_to_their_limits_and_no_further() {
            (i32.sub (i32.const 0) (table.size $t)))",
     );
     assert_eq!(verdict(&table), Err(Failure::Guest(-10_000)));
-    // Grown while it starts, it begins large.
+    // The same limit holds during `init`.
     let early = with(
         "(func (export \"init\") (result i32)
            (loop (br_if 0 (i32.ne (memory.grow (i32.const 1)) (i32.const -1)))) i32.const 0)
@@ -241,9 +242,9 @@ fn wild_jumps_and_pointers_trap() {
             if kind == "$v" { "i32.const 1" } else { "" }
         ))
     };
-    traps(&indirect(-1, "$v"), "out of bounds");
-    traps(&indirect(1, "$v"), "uninitialized element");
-    traps(&indirect(0, "$i"), "indirect call type mismatch");
+    assert_traps(&indirect(-1, "$v"), "out of bounds");
+    assert_traps(&indirect(1, "$v"), "uninitialized element");
+    assert_traps(&indirect(0, "$i"), "indirect call type mismatch");
     assert_eq!(verdict(&indirect(0, "$v")), Ok(true));
     for code in [
         "(i32.load8_u offset=4294967295 (i32.const -1))",
@@ -252,13 +253,13 @@ fn wild_jumps_and_pointers_trap() {
         "(memory.fill (i32.const 65536) (i32.const 0) (i32.const 1)) i32.const 1",
         "(v128.store (i32.const 65521) (v128.const i64x2 1 1)) i32.const 1",
     ] {
-        traps(&filter(code), "out of bounds memory access");
+        assert_traps(&filter(code), "out of bounds memory access");
     }
 }
 
 #[test]
 fn deep_calls_by_many_functions_end_in_a_trap_as_recursion_does() {
-    // Each with a frame of its own; the last of them has the first again.
+    // Each function calls the next, and the last calls the first.
     let functions: String = (0..100)
         .map(|n| {
             format!(
@@ -273,7 +274,7 @@ fn deep_calls_by_many_functions_end_in_a_trap_as_recursion_does() {
         "{functions} (func (export \"filter\") (result i32)
            (i32.wrap_i64 (call $f0 (i64.const 1) (i64.const 2) (i64.const 3) (i64.const 4))))"
     ));
-    traps(&module, "call stack exhausted");
+    assert_traps(&module, "call stack exhausted");
 }
 
 #[test]

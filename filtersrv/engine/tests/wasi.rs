@@ -64,19 +64,26 @@ fn run(parts: &str, code: &str) -> (Result<bool, String>, Vec<String>) {
 
 #[test]
 fn a_filter_learns_nothing_about_its_machine() {
+    const BAD_FILE: i32 = 8;
+    const BAD_ADDRESS: i32 = 21;
     const UNTOUCHED: i64 = -1;
     let clock = "(call $clock_time_get (i32.const 0) (i64.const 0) (i32.const 0))";
+    // `stored` is what the eight bytes at address 0 hold after the call. `poll_oneoff` clears only four of them.
     for (call, errno, stored) in [
         (clock.to_owned(), 0, 1_000_000_000),
         (call("random_get", &[0, 8]), 0, 0),
         (call("environ_sizes_get", &[0, 4]), 0, 0),
         (call("poll_oneoff", &[64, 128, 1, 0]), 0, UNTOUCHED << 32),
-        (call("fd_prestat_get", &[3, 0]), 8, UNTOUCHED),
-        (call("sock_accept", &[3, 0, 0]), 8, UNTOUCHED),
-        (call("print", &[3, 0, 1]), 8, UNTOUCHED),
-        (call("print", &[1, 65_535, 2]), 21, UNTOUCHED),
-        (call("fd_write", &[1, 0, i32::MIN, 0]), 21, UNTOUCHED),
-        (call("random_get", &[0, -1]), 21, UNTOUCHED),
+        (call("fd_prestat_get", &[3, 0]), BAD_FILE, UNTOUCHED),
+        (call("sock_accept", &[3, 0, 0]), BAD_FILE, UNTOUCHED),
+        (call("print", &[3, 0, 1]), BAD_FILE, UNTOUCHED),
+        (call("print", &[1, 65_535, 2]), BAD_ADDRESS, UNTOUCHED),
+        (
+            call("fd_write", &[1, 0, i32::MIN, 0]),
+            BAD_ADDRESS,
+            UNTOUCHED,
+        ),
+        (call("random_get", &[0, -1]), BAD_ADDRESS, UNTOUCHED),
     ] {
         let code = format!(
             "(i64.store (i32.const 0) (i64.const {UNTOUCHED}))
@@ -88,6 +95,7 @@ fn a_filter_learns_nothing_about_its_machine() {
 
 #[test]
 fn printed_pieces_become_bounded_log_lines() {
+    // File, address and length. Standard output is logged as INFO, and standard error as WARN. A line has 1024 bytes.
     let prints = [[1, 0, 2], [2, 8, 50_000], [1, 2, 5]].map(|piece| call("print", &piece));
     let (_, lines) = run(
         r#"(data (i32.const 0) "one\ntwo long")"#,

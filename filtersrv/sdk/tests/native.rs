@@ -5,6 +5,10 @@ use std::fmt;
 use minimq_filter_sdk::internal::{DisplayResult, Returned};
 use minimq_filter_sdk::{Error, Level, Message, Verdict, filter, init};
 
+/// What a filter returns for an error that has only a text. `Error::Own(n)` is returned as this code minus `n`.
+const NO_CODE: i32 = -100;
+const QUEUE_OFFSET: usize = 1;
+
 #[filter]
 fn cheap(message: &Message) -> Result<bool, Error> {
     message.log(Level::Info, "looking");
@@ -34,7 +38,7 @@ fn a_filter_function_can_be_tested_natively() {
         cheap(&Message::new("T").with_class_name("1")),
         Err(Error::Absent)
     );
-    assert_eq!(cheap(&Message::new("T")).answer(), -107);
+    assert_eq!(cheap(&Message::new("T")).answer(), NO_CODE - 7);
     assert_eq!((true.answer(), false.answer()), (1, 0));
     assert_eq!(start(), Ok(()));
     let logged = message("1");
@@ -47,7 +51,7 @@ fn body_names_and_texts_are_there() {
     let message = Message::new("T")
         .with_group("G")
         .with_body("0123456789")
-        .with_number(1, 44)
+        .with_number(QUEUE_OFFSET, 44)
         .with_property("TAGS", "a")
         .with_property("UNIQ_KEY", "U");
     assert_eq!(message.body().unwrap(), b"0123456789");
@@ -92,10 +96,10 @@ fn any_error_is_a_failure_and_those_of_the_sdk_keep_their_codes() {
     let borrowed = String::from("no price");
     assert_eq!(
         Returned(Err::<bool, _>(borrowed.as_str())).into_code(),
-        -100
+        NO_CODE
     );
     assert_eq!(Returned(Ok::<_, String>(true)).into_code(), 1);
-    assert_eq!(Returned(cheap(&Message::new("T"))).into_code(), -107);
+    assert_eq!(Returned(cheap(&Message::new("T"))).into_code(), NO_CODE - 7);
 }
 
 #[test]
@@ -104,5 +108,5 @@ fn a_long_error_is_not_formatted_to_its_end() {
         f.write_str(&"€".repeat(1000))?;
         panic!("the formatting went on")
     });
-    assert_eq!(Returned(Err::<bool, _>(long)).into_code(), -100);
+    assert_eq!(Returned(Err::<bool, _>(long)).into_code(), NO_CODE);
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::{ACCESS_KEY, SIGNATURE, SigningKey};
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_remoting::{Client, ClientConfig, RequestSigner};
 
 use crate::support::*;
@@ -30,7 +30,7 @@ const ACCOUNTS: &str = "accounts:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn uploads_and_pulls_need_the_right_to_consume_the_topic_as_the_group() {
-    let broker = FakeBroker::start(|_| Some(answer(19, 0, Vec::new())));
+    let broker = FakeBroker::start(|_| Some(answer(response::PULL_NOT_FOUND, 0, Vec::new())));
     let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
     let file = folder.path().join("plain_acl.yml");
     std::fs::write(&file, ACCOUNTS).unwrap();
@@ -54,7 +54,7 @@ async fn uploads_and_pulls_need_the_right_to_consume_the_topic_as_the_group() {
     let reader = || Some(Account("reader1", "12345678"));
     let allowed = member("CG", "T", reader());
     allowed.uploaded(SEQUENCE_ID).await;
-    assert_eq!(allowed.pull(0).await.code, 19);
+    assert_eq!(allowed.pull(0).await.code, response::PULL_NOT_FOUND);
     assert_eq!(allowed.figures().await.filters.len(), 1);
     for (name, refused) in [
         ("unsigned", member("CG", "T", None)),
@@ -72,13 +72,13 @@ async fn uploads_and_pulls_need_the_right_to_consume_the_topic_as_the_group() {
         let (code, remark) = refused.upload(SEQUENCE_ID).await;
         assert_eq!(
             (code, remark.contains("AclException")),
-            (1, true),
+            (response::SYSTEM_ERROR, true),
             "{name}: {remark}"
         );
         let pulled = refused.pull(0).await;
         assert_eq!(
             (pulled.code, pulled.remark.contains("AclException")),
-            (1, true),
+            (response::SYSTEM_ERROR, true),
             "{name}: {}",
             pulled.remark
         );
@@ -86,7 +86,7 @@ async fn uploads_and_pulls_need_the_right_to_consume_the_topic_as_the_group() {
     let unsigned = member("CG", "T", None)
         .call(Command::request(request::GET_FILTER_STATS))
         .await;
-    assert_eq!(unsigned.code, 1);
+    assert_eq!(unsigned.code, response::SYSTEM_ERROR);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -102,7 +102,7 @@ async fn the_filter_server_signs_with_its_own_account() {
     let server = filter_server(&broker.addr(), &["accessKey=filters", "secretKey=87654321"]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
     member.uploaded(SEQUENCE_ID).await;
-    assert_eq!(member.pull(0).await.code, 19);
+    assert_eq!(member.pull(0).await.code, response::PULL_NOT_FOUND);
     let signed = signed.lock();
     assert!(signed.len() >= 3, "registration, test of its rights, pull");
     assert!(signed.iter().all(|holds| *holds));
@@ -110,7 +110,7 @@ async fn the_filter_server_signs_with_its_own_account() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_code_that_is_served_declares_what_it_needs() {
-    let broker = FakeBroker::start(|_| Some(answer(19, 0, Vec::new())));
+    let broker = FakeBroker::start(|_| Some(answer(response::PULL_NOT_FOUND, 0, Vec::new())));
     let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
     let file = folder.path().join("plain_acl.yml");
     std::fs::write(&file, ACCOUNTS).unwrap();
@@ -119,10 +119,14 @@ async fn every_code_that_is_served_declares_what_it_needs() {
         let server = filter_server(&broker.addr(), &[acl, &file]).await;
         let member = Member::new(server.local_addr(), "CG", "T");
         let mut served = Vec::new();
+        // Request codes of RocketMQ, and those that only mini-MQ has.
         for code in (0..=1100).chain(31_000..=31_099) {
             let mut request = Command::request(code);
             Account("reader1", "12345678").sign(&mut request);
-            served.extend((member.call(request).await.code != 3).then_some(code));
+            served.extend(
+                (member.call(request).await.code != response::REQUEST_CODE_NOT_SUPPORTED)
+                    .then_some(code),
+            );
         }
         served
     };
@@ -135,7 +139,7 @@ async fn every_code_that_is_served_declares_what_it_needs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_users_of_the_broker_count_at_its_filter_server() {
-    let broker = FakeBroker::start(|_| Some(answer(19, 0, Vec::new())));
+    let broker = FakeBroker::start(|_| Some(answer(response::PULL_NOT_FOUND, 0, Vec::new())));
     let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
     let users = r#"{"users":[{"username":"app","password":"secret"}],"acls":[{"subject":"User:app","policies":[{"entries":[
         {"resource":"Topic:T","actions":["Sub"],"decision":"Allow"},{"resource":"Group:*","actions":["Sub"],"decision":"Allow"}]}]}]}"#;
@@ -161,14 +165,18 @@ async fn the_users_of_the_broker_count_at_its_filter_server() {
         };
         member.upload(SEQUENCE_ID).await.0
     };
-    assert_eq!(upload("T", "secret").await, 0);
-    assert_eq!(upload("T", "wrong").await, 16);
-    assert_eq!(upload("Other", "secret").await, 16);
+    assert_eq!(upload("T", "secret").await, response::SUCCESS);
+    assert_eq!(upload("T", "wrong").await, response::NO_PERMISSION);
+    assert_eq!(upload("Other", "secret").await, response::NO_PERMISSION);
 
     let changed = users.replace("secret", "new-secret");
     std::fs::write(folder.path().join("users.json"), changed).unwrap();
-    assert_eq!(upload("T", "secret").await, 16, "a change counts at once");
-    assert_eq!(upload("T", "new-secret").await, 0);
+    assert_eq!(
+        upload("T", "secret").await,
+        response::NO_PERMISSION,
+        "a change counts at once"
+    );
+    assert_eq!(upload("T", "new-secret").await, response::SUCCESS);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -176,7 +184,7 @@ async fn a_withdrawn_right_ends_a_held_pull_and_hides_the_figures() {
     let (held, mut is_held) = tokio::sync::watch::channel(false);
     let broker = FakeBroker::start(move |pull| {
         held.send_modify(|held| *held |= pull.topic == "T");
-        (pull.topic != "T").then(|| answer(19, 0, Vec::new()))
+        (pull.topic != "T").then(|| answer(response::PULL_NOT_FOUND, 0, Vec::new()))
     });
     let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
     let file = folder.path().join("plain_acl.yml");

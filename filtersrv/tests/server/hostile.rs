@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::time::Instant;
 
+use minimq_protocol::code::response;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -97,7 +98,7 @@ async fn hostile_modules_are_answered_in_bounded_time_while_others_are_served() 
     s.send_sequence("TopicA", 200).await;
     let good = s.member("Good", "TopicA");
     let (code, remark) = upload_until_compiled(&good, SEQUENCE_ID.as_bytes()).await;
-    assert_eq!(code, 0, "{remark}");
+    assert_eq!(code, response::SUCCESS, "{remark}");
     let mut attacks = JoinSet::new();
     let (good_rounds, _) = watch::channel(0);
     for (group, text, reason) in harmful() {
@@ -105,11 +106,15 @@ async fn hostile_modules_are_answered_in_bounded_time_while_others_are_served() 
         let good_rounds = good_rounds.subscribe();
         attacks.spawn(async move {
             let (code, remark) = upload_until_compiled(&member, text.as_bytes()).await;
-            assert_eq!(code, 0, "{group}: {remark}");
+            assert_eq!(code, response::SUCCESS, "{group}: {remark}");
             let (last_round, mut pulls) = (*good_rounds.borrow() + 3, 0);
             while pulls < 5 || *good_rounds.borrow() < last_round {
                 let pulled = member.pull(0).await;
-                assert_eq!((pulled.code, pulled.records.len()), (1, 0), "{group}");
+                assert_eq!(
+                    (pulled.code, pulled.records.len()),
+                    (response::SYSTEM_ERROR, 0),
+                    "{group}"
+                );
                 assert!(pulled.remark.contains(reason), "{group}: {}", pulled.remark);
                 pulls += 1;
             }
@@ -130,7 +135,7 @@ async fn hostile_modules_are_answered_in_bounded_time_while_others_are_served() 
         let member = s.member(&format!("Refused{n}"), "TopicA");
         attacks.spawn(async move {
             let (code, remark) = upload_until_compiled(&member, &body).await;
-            assert_eq!(code, 1);
+            assert_eq!(code, response::SYSTEM_ERROR);
             assert!(remark.contains(reason), "{remark}");
         });
     }
@@ -144,6 +149,7 @@ async fn hostile_modules_are_answered_in_bounded_time_while_others_are_served() 
     }
     let figures = s.server.figures();
     assert!(
+        // The good group and seven harmful ones, each within the limit of one instance.
         figures.instance_memory <= 8 * (16 << 20),
         "{}",
         figures.instance_memory
@@ -159,8 +165,8 @@ async fn hostile_modules_are_answered_in_bounded_time_while_others_are_served() 
     );
 }
 
-/// Every function of the host, with pointers and lengths outside the memory: each call is answered −2, or the message
-/// is not kept.
+/// The filter calls every function of the host with pointers and lengths outside its memory. It keeps a message only if
+/// each call returns -2, the ABI's `BAD_POINTER`.
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_pointers_to_every_host_function_are_answered_and_nothing_more() {
     let s = Setting::start(&[]).await;
@@ -230,7 +236,7 @@ async fn bad_pointers_to_every_host_function_are_answered_and_nothing_more() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bodies_of_any_bytes_are_refused_as_uploads() {
-    let broker = FakeBroker::start(|_| Some(answer(19, 0, Vec::new())));
+    let broker = FakeBroker::start(|_| Some(answer(response::PULL_NOT_FOUND, 0, Vec::new())));
     let server = filter_server(&broker.addr(), &[]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
     let binary = wat::parse_str(SEQUENCE_ID).unwrap();
@@ -249,17 +255,17 @@ async fn bodies_of_any_bytes_are_refused_as_uploads() {
         }
         let (code, remark) = member.upload(&body).await;
         assert!(
-            code == 0 || (code == 1 && !remark.is_empty()),
+            code == response::SUCCESS || (code == response::SYSTEM_ERROR && !remark.is_empty()),
             "{code} {remark}"
         );
     }
     member.uploaded(SEQUENCE_ID).await;
-    assert_eq!(member.pull(0).await.code, 19);
+    assert_eq!(member.pull(0).await.code, response::PULL_NOT_FOUND);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn garbage_at_the_port_closes_that_connection_only() {
-    let broker = FakeBroker::start(|_| Some(answer(19, 0, Vec::new())));
+    let broker = FakeBroker::start(|_| Some(answer(response::PULL_NOT_FOUND, 0, Vec::new())));
     let server = filter_server(&broker.addr(), &[]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
     member.uploaded(SEQUENCE_ID).await;
@@ -276,5 +282,5 @@ async fn garbage_at_the_port_closes_that_connection_only() {
         server.connection_count() == 1
     })
     .await;
-    assert_eq!(member.pull(0).await.code, 19);
+    assert_eq!(member.pull(0).await.code, response::PULL_NOT_FOUND);
 }

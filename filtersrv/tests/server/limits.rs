@@ -23,7 +23,7 @@ fn slow() -> String {
 async fn second_pull_is_refused(setting: &str, groups: [&str; 2], remark: &str) {
     let broker = FakeBroker::start(|pull| {
         let body = records(pull.queue_offset, 1);
-        Some(answer(0, pull.queue_offset + 1, body))
+        Some(answer(response::SUCCESS, pull.queue_offset + 1, body))
     });
     let size = records(0, 1).len();
     let limit = format!("{setting}={}", size + size / 2);
@@ -96,7 +96,7 @@ async fn bytes_that_a_consumer_does_not_take_count_until_it_does() {
     const SIZE: usize = 1 << 20;
     let broker = FakeBroker::start(|pull| {
         let body = record_of(pull.queue_offset as u32, &vec![b'x'; SIZE]);
-        Some(answer(0, pull.queue_offset + 1, body))
+        Some(answer(response::SUCCESS, pull.queue_offset + 1, body))
     });
     let server = filter_server(&broker.addr(), &["maxPulledBytesPerGroup=2M"]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
@@ -141,7 +141,7 @@ fn large(n: usize) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upload_that_compiles_slowly_must_be_repeated_and_is_then_accepted() {
-    let broker = FakeBroker::start(|_| Some(answer(19, 0, Bytes::new())));
+    let broker = FakeBroker::start(|_| Some(answer(response::PULL_NOT_FOUND, 0, Bytes::new())));
     let server = filter_server(&broker.addr(), &["filterCompileWait=1"]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
     let module = large(1);
@@ -154,21 +154,24 @@ async fn an_upload_that_compiles_slowly_must_be_repeated_and_is_then_accepted() 
     // The compilation continues, and the filter is used even before it is uploaded again.
     WAIT.until_async("it is in use", async || server.figures().filters.len() == 1)
         .await;
-    assert_eq!(member.upload(&module).await, (0, String::new()));
-    assert_eq!(member.pull(0).await.code, 19);
+    assert_eq!(
+        member.upload(&module).await,
+        (response::SUCCESS, String::new())
+    );
+    assert_eq!(member.pull(0).await.code, response::PULL_NOT_FOUND);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_filter_in_use_serves_until_the_next_one_is_compiled() {
     let broker = FakeBroker::start(|pull| {
         let body = records(pull.queue_offset, 1);
-        Some(answer(0, pull.queue_offset + 1, body))
+        Some(answer(response::SUCCESS, pull.queue_offset + 1, body))
     });
     let server = filter_server(&broker.addr(), &["filterCompileWait=1"]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
     WAIT.until_async("the first is in use", async || {
         let (code, _) = member.upload(modulo(1, 0)).await;
-        (code == 0).then_some(())
+        (code == response::SUCCESS).then_some(())
     })
     .await;
     // Keeps nothing.
@@ -178,16 +181,16 @@ async fn the_filter_in_use_serves_until_the_next_one_is_compiled() {
     WAIT.until_async("the next one is in use", async || {
         let pulled = member.pull(0).await;
         match pulled.code {
-            0 => None,
-            20 => Some(()),
+            response::SUCCESS => None,
+            response::PULL_RETRY_IMMEDIATELY => Some(()),
             code => panic!("{code} {}", pulled.remark),
         }
     })
     .await;
     for _ in 0..20 {
         match member.pull(0).await.code {
-            0 => kept += 1,
-            20 => {}
+            response::SUCCESS => kept += 1,
+            response::PULL_RETRY_IMMEDIATELY => {}
             _ => refused += 1,
         }
     }
@@ -202,7 +205,7 @@ async fn the_filter_in_use_serves_until_the_next_one_is_compiled() {
 async fn an_instance_whose_memory_passed_half_the_limit_is_renewed_between_messages() {
     let broker = FakeBroker::start(|pull| {
         let body = records(pull.queue_offset, 8);
-        Some(answer(0, pull.queue_offset + 8, body))
+        Some(answer(response::SUCCESS, pull.queue_offset + 8, body))
     });
     let server = filter_server(&broker.addr(), &["maxFilterMemory=1M"]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
@@ -256,7 +259,7 @@ async fn a_quick_filter_that_starts_to_loop_ends_at_the_time_limit() {
     const PULL: i64 = 32;
     let broker = FakeBroker::start(|pull| {
         let body = records(pull.queue_offset, PULL);
-        Some(answer(0, pull.queue_offset + PULL, body))
+        Some(answer(response::SUCCESS, pull.queue_offset + PULL, body))
     });
     let server = filter_server(&broker.addr(), &[]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
@@ -265,7 +268,10 @@ async fn a_quick_filter_that_starts_to_loop_ends_at_the_time_limit() {
     // The messages before that one are returned.
     assert_eq!(member.consume(0, at).await.len() as i64, at);
     let pulled = member.pull(at).await;
-    assert_eq!((pulled.code, pulled.records.len()), (1, 0));
+    assert_eq!(
+        (pulled.code, pulled.records.len()),
+        (response::SYSTEM_ERROR, 0)
+    );
     assert!(
         pulled.remark.contains("took longer than 10 ms"),
         "{}",
@@ -285,7 +291,7 @@ async fn a_message_is_not_lost_for_time_that_a_new_instance_does_not_need() {
     const PULL: i64 = 32;
     let broker = FakeBroker::start(|pull| {
         let body = records(pull.queue_offset, PULL);
-        Some(answer(0, pull.queue_offset + PULL, body))
+        Some(answer(response::SUCCESS, pull.queue_offset + PULL, body))
     });
     let server = filter_server(&broker.addr(), &["filterErrorPolicy=drop"]).await;
     let member = Member::new(server.local_addr(), "CG", "T");

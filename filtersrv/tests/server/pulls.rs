@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use minimq_filtersrv::FilterServer;
 use minimq_protocol::Command;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::PullMessageRequest;
 use minimq_protocol::message::RecordFields;
 use minimq_protocol::properties::PropertiesBuf;
@@ -15,6 +15,10 @@ use minimq_protocol::sys_flag::pull as pull_flag;
 use parking_lot::Mutex;
 
 use crate::support::*;
+
+// The queue's bounds in every `answer` of a fake broker.
+const MIN_OFFSET: i64 = 3;
+const MAX_OFFSET: i64 = 1000;
 
 fn record(n: u32) -> Vec<u8> {
     record_of(n, b"body")
@@ -59,7 +63,9 @@ fn endless() -> (FakeBroker, Arc<Mutex<Vec<Asked>>>) {
     let log = asked.clone();
     let broker = FakeBroker::start(move |pull| {
         if pull.topic != "T" {
-            return Some(Command::request(17).with_remark("topic not exist"));
+            return Some(
+                Command::request(response::TOPIC_NOT_EXIST).with_remark("topic not exist"),
+            );
         }
         assert_eq!(
             (pull.subscription, pull.expression_type),
@@ -76,7 +82,7 @@ fn endless() -> (FakeBroker, Arc<Mutex<Vec<Asked>>>) {
         // The default limit of RocketMQ.
         let count = i64::from(pull.max_msg_nums.min(32));
         Some(answer(
-            0,
+            response::SUCCESS,
             pull.queue_offset + count,
             records(pull.queue_offset, count),
         ))
@@ -92,7 +98,7 @@ async fn the_pull_of_the_client_is_forwarded_unchanged() {
     let member = Member::new(server.local_addr(), "CG", "T");
     member.uploaded(module("i32.const 1")).await;
     let header = PullMessageRequest {
-        sys_flag: pull_flag::build(true, true, false, true, false),
+        sys_flag: pull_flag::COMMIT_OFFSET | pull_flag::SUSPEND | pull_flag::CLASS_FILTER,
         commit_offset: 4,
         max_msg_nums: 3,
         ..member.pull_header(5, Duration::from_secs(15))
@@ -100,20 +106,20 @@ async fn the_pull_of_the_client_is_forwarded_unchanged() {
     let pulled = member.pull_with(&header).await;
     assert_eq!(
         (pulled.code, pulled.remark.as_str(), pulled.sequence()),
-        (0, "", vec![5, 6, 7])
+        (response::SUCCESS, "", vec![5, 6, 7])
     );
     let told = pulled.header.unwrap();
     assert_eq!(
         (told.suggest_which_broker_id, told.next_begin_offset),
         (0, 8)
     );
-    assert_eq!((told.min_offset, told.max_offset), (3, 1000));
-    let flag = pull_flag::build(true, true, true, false, false);
+    assert_eq!((told.min_offset, told.max_offset), (MIN_OFFSET, MAX_OFFSET));
+    let flag = pull_flag::COMMIT_OFFSET | pull_flag::SUSPEND | pull_flag::SUBSCRIPTION;
     assert_eq!(
         asked.lock().drain(..).collect::<Vec<_>>(),
         [(5, flag, 15_000, "CG".to_owned(), 4)]
     );
-    // A longer suspend time is cut; records keep an IPv6 host.
+    // A suspend time is cut to the server's maximum of 19 s. Records keep an IPv6 host.
     let pulled = member
         .pull_with(&member.pull_header(0, Duration::from_secs(60)))
         .await;
@@ -128,7 +134,7 @@ async fn the_pull_of_the_client_is_forwarded_unchanged() {
     let member = Member::new(original.local_addr(), "CG", "T");
     member.uploaded(module("i32.const 1")).await;
     member.pull_with(&header).await;
-    let flag = pull_flag::build(false, true, true, false, false);
+    let flag = pull_flag::SUSPEND | pull_flag::SUBSCRIPTION;
     assert_eq!(
         asked.lock().pop().unwrap(),
         (5, flag, 15_000, "FILTERSRV_CONSUMER".to_owned(), 0)
@@ -147,12 +153,12 @@ async fn without_a_match_the_server_continues_to_pull() {
     let pulled = member.pull_with(&header).await;
     assert_eq!(
         (pulled.code, pulled.sequence(), pulled.next()),
-        (0, vec![100], 128)
+        (response::SUCCESS, vec![100], 128)
     );
     let asked_for: Vec<_> = asked
         .lock()
         .drain(..)
-        .map(|(offset, flag, ..)| (offset, flag & 1))
+        .map(|(offset, flag, ..)| (offset, flag & pull_flag::COMMIT_OFFSET))
         .collect();
     assert_eq!(
         asked_for,
@@ -162,7 +168,10 @@ async fn without_a_match_the_server_continues_to_pull() {
     let none = Member::new(server.local_addr(), "None", "T");
     none.uploaded(module("i32.const 0")).await;
     let pulled = none.pull(0).await;
-    assert_eq!((pulled.code, pulled.records.len()), (20, 0));
+    assert_eq!(
+        (pulled.code, pulled.records.len()),
+        (response::PULL_RETRY_IMMEDIATELY, 0)
+    );
     // 16 batches, unless the machine was so slow that the time was used up.
     let batches = asked.lock().len() as i64;
     assert!((1..=16).contains(&batches));
@@ -176,7 +185,11 @@ async fn a_filter_that_keeps_few_gets_larger_pulls_and_the_consumer_no_more_than
     let broker = FakeBroker::start(move |pull| {
         let (offset, count) = (pull.queue_offset, i64::from(pull.max_msg_nums));
         log.lock().push(count);
-        Some(answer(0, offset + count, records(offset, count)))
+        Some(answer(
+            response::SUCCESS,
+            offset + count,
+            records(offset, count),
+        ))
     });
     let server = filter_server(&broker.addr(), &[]).await;
     // After its stretch without a match, the second filter finds more matches in an answer than the consumer wants.
@@ -200,15 +213,15 @@ async fn a_filter_that_keeps_few_gets_larger_pulls_and_the_consumer_no_more_than
 
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_of_the_broker_are_passed_on_by_their_code() {
+    // The offset of a pull selects the broker's answer, and for 19 to 24 is that answer's code.
     let broker = FakeBroker::start(|pull| {
         Some(match pull.queue_offset {
-            19 => answer(19, 19, Vec::new()),
-            20 => answer(20, 25, Vec::new()),
-            21 => answer(21, 500, Vec::new()),
-            24 => Command::request(24).with_remark("no subscription"),
-            // Some that do not match, then each of the above.
-            offset @ 100.. => answer(0, offset - 100, records(offset, 1)),
-            _ => Command::request(0),
+            19 => answer(response::PULL_NOT_FOUND, 19, Vec::new()),
+            20 => answer(response::PULL_RETRY_IMMEDIATELY, 25, Vec::new()),
+            21 => answer(response::PULL_OFFSET_MOVED, 500, Vec::new()),
+            24 => Command::request(response::SUBSCRIPTION_NOT_EXIST).with_remark("no subscription"),
+            offset @ 100.. => answer(response::SUCCESS, offset - 100, records(offset, 1)),
+            _ => Command::request(response::SUCCESS),
         })
     });
     let server = filter_server(&broker.addr(), &[]).await;
@@ -220,7 +233,7 @@ async fn answers_of_the_broker_are_passed_on_by_their_code() {
         assert_eq!(i64::from(pulled.code), offset);
         assert_eq!(
             (told.next_begin_offset, told.min_offset, told.max_offset),
-            (next, 3, 1000)
+            (next, MIN_OFFSET, MAX_OFFSET)
         );
         assert_eq!(
             (told.suggest_which_broker_id, pulled.remark.as_str()),
@@ -230,7 +243,10 @@ async fn answers_of_the_broker_are_passed_on_by_their_code() {
     let pulled = member.pull(24).await;
     assert_eq!(
         (pulled.code, pulled.remark.as_str()),
-        (1, "Pull Callback Exception, CODE: 24 DESC: no subscription")
+        (
+            response::SYSTEM_ERROR,
+            "Pull Callback Exception, CODE: 24 DESC: no subscription"
+        )
     );
     assert!(pulled.header.is_none());
     let pulled = member.pull(1).await;
@@ -241,7 +257,7 @@ async fn answers_of_the_broker_are_passed_on_by_their_code() {
         "{}",
         pulled.remark
     );
-    // Queue offsets out of range never reach the broker.
+    // An offset or a count that is out of range never reaches the broker.
     for header in [
         PullMessageRequest {
             queue_offset: -1,
@@ -255,7 +271,7 @@ async fn answers_of_the_broker_are_passed_on_by_their_code() {
         let pulled = member.pull_with(&header).await;
         assert_eq!(
             (pulled.code, pulled.remark.contains("must")),
-            (1, true),
+            (response::SYSTEM_ERROR, true),
             "{}",
             pulled.remark
         );
@@ -265,7 +281,7 @@ async fn answers_of_the_broker_are_passed_on_by_their_code() {
             .call(Command::request(request::PULL_MESSAGE))
             .await
             .code,
-        1
+        response::SYSTEM_ERROR
     );
 }
 
@@ -276,7 +292,7 @@ async fn without_a_filter_the_pull_waits_a_second_and_says_upload_first() {
     let member = Member::new(server.local_addr(), "CG", "T");
     let begin = Instant::now();
     let pulled = member.pull(0).await;
-    assert_eq!(pulled.code, 1);
+    assert_eq!(pulled.code, response::SYSTEM_ERROR);
     assert!(
         pulled
             .remark
@@ -285,22 +301,30 @@ async fn without_a_filter_the_pull_waits_a_second_and_says_upload_first() {
         pulled.remark
     );
     assert!(begin.elapsed() >= Duration::from_secs(1));
-    assert_eq!(member.upload("no module").await.0, 1);
+    assert_eq!(member.upload("no module").await.0, response::SYSTEM_ERROR);
     let pulled = member.pull(0).await;
     assert_eq!(
         (
             pulled.code,
             pulled.remark.contains("the upload was refused")
         ),
-        (1, true),
+        (response::SYSTEM_ERROR, true),
         "{}",
         pulled.remark
     );
-    for code in [10, 34, 105, 999] {
-        assert_eq!(member.call(Command::request(code)).await.code, 3);
+    for code in [
+        request::SEND_MESSAGE,
+        request::HEART_BEAT,
+        request::GET_ROUTEINFO_BY_TOPIC,
+        999,
+    ] {
+        assert_eq!(
+            member.call(Command::request(code)).await.code,
+            response::REQUEST_CODE_NOT_SUPPORTED
+        );
     }
     member.uploaded(module("i32.const 1")).await;
-    assert_eq!(member.pull(0).await.code, 0);
+    assert_eq!(member.pull(0).await.code, response::SUCCESS);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -315,7 +339,7 @@ async fn before_the_first_registration_pulls_are_refused_and_uploads_taken() {
             pulled.code,
             pulled.remark.contains("not registered with its broker")
         ),
-        (1, true),
+        (response::SYSTEM_ERROR, true),
         "{}",
         pulled.remark
     );
@@ -343,11 +367,11 @@ async fn messages_decided_before_a_filter_fails_are_returned() {
         let pulled = member.pull(0).await;
         assert_eq!(
             (pulled.code, pulled.sequence(), pulled.next()),
-            (0, (0..10).collect(), 10)
+            (response::SUCCESS, (0..10).collect(), 10)
         );
         for _ in 0..2 {
             let pulled = member.pull(10).await;
-            assert_eq!(pulled.code, 1);
+            assert_eq!(pulled.code, response::SYSTEM_ERROR);
             let begin = format!(
                 "do Message Filter Exception, ConsumerGroup: {group} Topic: T queue offset 10: "
             );
@@ -356,7 +380,7 @@ async fn messages_decided_before_a_filter_fails_are_returned() {
             let told = pulled.header.unwrap();
             assert_eq!(
                 (told.next_begin_offset, told.min_offset, told.max_offset),
-                (10, 3, 1000)
+                (10, MIN_OFFSET, MAX_OFFSET)
             );
         }
         assert_eq!(
@@ -367,6 +391,7 @@ async fn messages_decided_before_a_filter_fails_are_returned() {
     }
     let figures = server.figures();
     for filter in &figures.filters {
+        // Three pulls have met the message 10. The filter has kept the 10 before it, and 32 after it.
         assert_eq!((filter.failed, filter.matched), (3, 42));
         assert!(
             filter
@@ -391,7 +416,7 @@ async fn by_policy_a_message_without_a_verdict_is_passed_or_dropped() {
             let member = Member::new(server.local_addr(), group, "T");
             member.uploaded(fails_at(10, how)).await;
             let pulled = member.pull(0).await;
-            assert_eq!((pulled.code, pulled.next()), (0, 32));
+            assert_eq!((pulled.code, pulled.next()), (response::SUCCESS, 32));
             assert_eq!(pulled.sequence(), expected, "{policy} {group}");
         }
         assert!(
@@ -405,14 +430,14 @@ async fn by_policy_a_message_without_a_verdict_is_passed_or_dropped() {
         let slow = Member::new(server.local_addr(), "slow", "T");
         slow.uploaded(fails_at(10, "(loop (br 0))")).await;
         let pulled = slow.pull(0).await;
-        assert_eq!((pulled.code, pulled.next()), (0, 11));
+        assert_eq!((pulled.code, pulled.next()), (response::SUCCESS, 11));
         assert_eq!(
             pulled.sequence().len(),
             if policy == "pass" { 11 } else { 10 }
         );
         let resting = slow.pull(11).await;
         assert!(
-            resting.code == 0 || resting.remark.contains("is not run for another"),
+            resting.code == response::SUCCESS || resting.remark.contains("is not run for another"),
             "{}",
             resting.remark
         );
@@ -431,7 +456,7 @@ async fn a_batch_that_exceeds_its_time_limit_is_answered_partly() {
     let mut offset = 0;
     for _ in 0..3 {
         let pulled = member.pull(offset).await;
-        assert_eq!(pulled.code, 0, "{}", pulled.remark);
+        assert_eq!(pulled.code, response::SUCCESS, "{}", pulled.remark);
         assert!(
             !pulled.records.is_empty() && pulled.records.len() < 32,
             "{}",
@@ -448,8 +473,8 @@ async fn a_batch_that_exceeds_its_time_limit_is_answered_partly() {
 async fn pulls_and_their_bytes_are_bounded_by_group_and_in_all() {
     let broker = FakeBroker::start(|pull| match pull.topic {
         "held" => None,
-        "large" => Some(answer(0, 1, vec![7; 100_000])),
-        _ => Some(answer(19, 0, Vec::new())),
+        "large" => Some(answer(response::SUCCESS, 1, vec![7; 100_000])),
+        _ => Some(answer(response::PULL_NOT_FOUND, 0, Vec::new())),
     });
     let server = filter_server(&broker.addr(), &["maxPullsPerGroup=2", "maxPulls=3"]).await;
     let (a, b) = (
@@ -474,7 +499,7 @@ async fn pulls_and_their_bytes_are_bounded_by_group_and_in_all() {
     let refused = a.pull(0).await;
     assert_eq!(
         (refused.code, refused.remark.contains("2 pulls of group A")),
-        (2, true),
+        (response::SYSTEM_BUSY, true),
         "{}",
         refused.remark
     );
@@ -484,7 +509,7 @@ async fn pulls_and_their_bytes_are_bounded_by_group_and_in_all() {
     let refused = b.pull(0).await;
     assert_eq!(
         (refused.code, refused.remark.starts_with("[OVERLOAD]")),
-        (2, true),
+        (response::SYSTEM_BUSY, true),
         "{}",
         refused.remark
     );
@@ -504,7 +529,7 @@ async fn held_pulls_are_answered_when_the_server_stops() {
     let (holds, is_held) = tokio::sync::watch::channel(false);
     let broker = FakeBroker::start(move |pull| {
         if pull.topic != "held" {
-            return Some(answer(19, 0, Vec::new()));
+            return Some(answer(response::PULL_NOT_FOUND, 0, Vec::new()));
         }
         holds.send_replace(true);
         None
@@ -525,7 +550,10 @@ async fn held_pulls_are_answered_when_the_server_stops() {
     assert_eq!(server.figures().pulls, 1);
     server.stop(Duration::ZERO).await;
     let pulled = pulling.await.unwrap();
-    assert_eq!((pulled.code, pulled.next()), (20, 5));
+    assert_eq!(
+        (pulled.code, pulled.next()),
+        (response::PULL_RETRY_IMMEDIATELY, 5)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -552,7 +580,7 @@ async fn no_answer_of_a_broker_stops_the_server() {
             2 => body.truncate(usize::from(byte()) % body.len()),
             _ => body.extend((0..20).map(|_| byte())),
         }
-        Some(answer(0, pull.queue_offset + 4, body))
+        Some(answer(response::SUCCESS, pull.queue_offset + 4, body))
     });
     let server = filter_server(&broker.addr(), &[]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
@@ -563,7 +591,15 @@ async fn no_answer_of_a_broker_stops_the_server() {
             &member.pull_header(n, Duration::ZERO),
         );
         let answer = member.call(command).await;
-        assert!([0, 1, 20].contains(&answer.code), "{answer:?}");
+        assert!(
+            [
+                response::SUCCESS,
+                response::SYSTEM_ERROR,
+                response::PULL_RETRY_IMMEDIATELY
+            ]
+            .contains(&answer.code),
+            "{answer:?}"
+        );
     }
     assert!(counter.load(Ordering::SeqCst) >= 400);
 }

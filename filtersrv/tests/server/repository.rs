@@ -8,14 +8,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use minimq_protocol::Command;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::OWN_FILTER;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use crate::support::*;
 
-/// A web server with one file and its hash; counts full answers.
+/// A web server. `sent` counts the answers that carry a file.
 struct Web {
     url: String,
     sent: Arc<AtomicUsize>,
@@ -105,32 +105,35 @@ async fn in_repository_mode_modules_are_fetched_by_name_and_uploads_are_ignored(
     assert_eq!(
         good.upload_as("org.example.Good", 5, modulo(2, 0).as_bytes())
             .await,
-        (0, String::new())
+        (response::SUCCESS, String::new())
     );
     let pulled = WAIT
         .until_async("the module has come", async || {
             let pulled = good.pull(0).await;
-            (pulled.code == 0).then_some(pulled)
+            (pulled.code == response::SUCCESS).then_some(pulled)
         })
         .await;
     assert_eq!(pulled.sequence(), [12, 15, 18]);
     // A member that broadcasts asks for a filter of its own, which nobody has here.
     let own = Command::request_with(request::PULL_MESSAGE, &good.pull_header(0, Duration::ZERO));
-    assert_eq!(good.call(own.with_ext(OWN_FILTER, "true")).await.code, 0);
+    assert_eq!(
+        good.call(own.with_ext(OWN_FILTER, "true")).await.code,
+        response::SUCCESS
+    );
     for (name, why) in [
         ("org.example.Changed", "but the module has"),
         ("org.example.Large", "longer than the 32768 bytes"),
         ("org.example.Missing", "status 404"),
     ] {
         let member = s.member(name, "TopicA");
-        assert_eq!(member.upload_as(name, 0, b"").await.0, 0);
+        assert_eq!(member.upload_as(name, 0, b"").await.0, response::SUCCESS);
         let pulled = WAIT
             .until_async("the fault is told", async || {
                 let pulled = member.pull(0).await;
                 pulled.remark.contains(why).then_some(pulled)
             })
             .await;
-        assert_eq!(pulled.code, 1);
+        assert_eq!(pulled.code, response::SYSTEM_ERROR);
         assert!(
             pulled.remark.contains("registered but no class"),
             "{}",
@@ -143,13 +146,13 @@ async fn in_repository_mode_modules_are_fetched_by_name_and_uploads_are_ignored(
             code,
             remark.contains("is not a valid name for the repository")
         ),
-        (1, true),
+        (response::SYSTEM_ERROR, true),
         "{remark}"
     );
-    // An unchanged module is not downloaded again.
-    let before = web.sent.load(Ordering::SeqCst);
+    // At least the module and its hash were downloaded.
+    let downloads = web.sent.load(Ordering::SeqCst);
     s.server.stop(Duration::ZERO).await;
-    assert!(before >= 2);
+    assert!(downloads >= 2);
 }
 
 /// Serves over TLS with a self-signed certificate, and writes the certificate to the file.
@@ -187,18 +190,24 @@ async fn over_https_the_repository_must_show_a_certificate_that_is_trusted() {
         certificate.display()
     );
     let mode = "clientUploadFilterClassEnable=false";
-    let broker = FakeBroker::start(|_| Some(answer(19, 0, Vec::new())));
+    let broker = FakeBroker::start(|_| Some(answer(response::PULL_NOT_FOUND, 0, Vec::new())));
     let trusting = filter_server(&broker.addr(), &[mode, &url, &trust]).await;
     let member = Member::new(trusting.local_addr(), "CG", "T");
-    assert_eq!(member.upload_as("org.example.Good", 0, b"").await.0, 0);
+    assert_eq!(
+        member.upload_as("org.example.Good", 0, b"").await.0,
+        response::SUCCESS
+    );
     WAIT.until_async("the module has come", async || {
-        (member.pull(0).await.code == 19).then_some(())
+        (member.pull(0).await.code == response::PULL_NOT_FOUND).then_some(())
     })
     .await;
     // No public authority has signed the certificate.
     let wary = filter_server(&broker.addr(), &[mode, &url]).await;
     let member = Member::new(wary.local_addr(), "CG", "T");
-    assert_eq!(member.upload_as("org.example.Good", 0, b"").await.0, 0);
+    assert_eq!(
+        member.upload_as("org.example.Good", 0, b"").await.0,
+        response::SUCCESS
+    );
     let pulled = WAIT
         .until_async("the fault is told", async || {
             let pulled = member.pull(0).await;
@@ -208,7 +217,7 @@ async fn over_https_the_repository_must_show_a_certificate_that_is_trusted() {
                 .then_some(pulled)
         })
         .await;
-    assert_eq!(pulled.code, 1);
+    assert_eq!(pulled.code, response::SYSTEM_ERROR);
     assert!(
         pulled.remark.to_lowercase().contains("certificate"),
         "{}",
@@ -223,26 +232,29 @@ async fn in_repository_mode_only_the_first_uploaded_name_counts() {
         ("Second.wasm", modulo(2, 1).into_bytes()),
     ]);
     let url = format!("filterClassRepertoryUrl={}", web.url);
-    let broker = FakeBroker::start(|_| Some(answer(19, 0, Vec::new())));
+    let broker = FakeBroker::start(|_| Some(answer(response::PULL_NOT_FOUND, 0, Vec::new())));
     let server = filter_server(
         &broker.addr(),
         &["clientUploadFilterClassEnable=false", &url],
     )
     .await;
     let member = Member::new(server.local_addr(), "CG", "T");
-    // Without an entry, the name is accepted with any checksum, and the body is ignored.
-    assert_eq!(member.upload_as("First", 77, b"nonsense").await.0, 0);
+    // The first upload registers its name, whatever its checksum and body.
+    assert_eq!(
+        member.upload_as("First", 77, b"nonsense").await.0,
+        response::SUCCESS
+    );
     WAIT.until_async("it is fetched", async || {
         server.figures().filters.len() == 1
     })
     .await;
-    // With an entry, nothing changes, and another name is ignored.
+    // Later uploads change nothing, even under another name.
     for (name, crc) in [("First", 0), ("First", 5), ("Second", 5)] {
-        assert_eq!(member.upload_as(name, crc, b"").await.0, 0);
+        assert_eq!(member.upload_as(name, crc, b"").await.0, response::SUCCESS);
         let filters = server.figures().filters;
         assert_eq!(filters.len(), 1);
         assert_eq!(filters[0].class_name, "First");
     }
-    assert_eq!(member.pull(0).await.code, 19);
+    assert_eq!(member.pull(0).await.code, response::PULL_NOT_FOUND);
     assert_eq!(web.sent.load(Ordering::SeqCst), 1);
 }

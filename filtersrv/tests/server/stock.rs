@@ -58,7 +58,11 @@ fn with_module(recorded: &Command) -> Command {
 async fn uploads_and_pulls_of_stock_consumers_are_served_as_they_were_recorded() {
     let broker = FakeBroker::start(|pull| {
         assert_eq!((pull.topic, pull.consumer_group), ("FilterF", "CGfilter"));
-        Some(answer(19, pull.queue_offset, Bytes::new()))
+        Some(answer(
+            response::PULL_NOT_FOUND,
+            pull.queue_offset,
+            Bytes::new(),
+        ))
     });
     let server = filter_server(&broker.addr(), &[]).await;
     let addr = server.local_addr();
@@ -139,7 +143,7 @@ fn disturb(addr: SocketAddr, bytes: &[u8]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn random_bytes_at_the_port_harm_no_other_connection() {
-    let broker = FakeBroker::start(|_| Some(answer(19, 0, Bytes::new())));
+    let broker = FakeBroker::start(|_| Some(answer(response::PULL_NOT_FOUND, 0, Bytes::new())));
     let server = filter_server(&broker.addr(), &[]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
     member.uploaded(SEQUENCE_ID).await;
@@ -172,6 +176,10 @@ async fn random_bytes_at_the_port_harm_no_other_connection() {
             disturb(addr, &bytes);
         };
         tokio::task::spawn_blocking(attack).await.unwrap();
-        assert_eq!(member.pull(0).await.code, 19, "round {round}");
+        assert_eq!(
+            member.pull(0).await.code,
+            response::PULL_NOT_FOUND,
+            "round {round}"
+        );
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use minimq_filtersrv::FilterServer;
 use minimq_protocol::Command;
 use minimq_protocol::body::{ConsumerData, HeartbeatData, MessageModel, TopicRouteData};
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     GetRouteInfoRequest, QueryConsumerOffsetRequest, QueryConsumerOffsetResponse,
     RegisterFilterServerRequest,
@@ -40,7 +40,7 @@ async fn of_a_hundred_messages_exactly_every_third_above_ten_arrives() {
         ..member.clone()
     };
     let mut header = direct.pull_header(12, Duration::ZERO);
-    header.sys_flag = pull_flag::build(false, false, true, false, false);
+    header.sys_flag = pull_flag::SUBSCRIPTION;
     header.subscription = Some("*");
     let unfiltered = direct.pull_with(&header).await;
     assert_eq!(unfiltered.records[0].raw(), records[0].raw());
@@ -100,7 +100,7 @@ async fn each_member_of_a_group_gets_the_messages_of_its_own_filter() {
     // A member must upload its filter again after its connection was cut. No message is lost or wrongly filtered.
     even.client.close(&even.server);
     let refused = even.pull(0).await;
-    assert_eq!(refused.code, 1);
+    assert_eq!(refused.code, response::SYSTEM_ERROR);
     assert!(
         refused.remark.contains("upload first"),
         "{}",
@@ -181,7 +181,7 @@ async fn a_held_pull_gets_a_new_message_at_once_if_it_matches() {
         s.send("TopicA", &[("SequenceId", "3")], b"").await;
     });
     // The one that does not match may have been answered on its own.
-    let pulled = if pulled.code == 20 {
+    let pulled = if pulled.code == response::PULL_RETRY_IMMEDIATELY {
         member.pull(pulled.next()).await
     } else {
         pulled
@@ -216,7 +216,7 @@ async fn the_offset_of_the_group_is_stored_at_the_broker() {
     let mut header = member.pull_header(0, Duration::ZERO);
     header.sys_flag |= pull_flag::COMMIT_OFFSET;
     header.commit_offset = 7;
-    assert_eq!(member.pull_with(&header).await.code, 0);
+    assert_eq!(member.pull_with(&header).await.code, response::SUCCESS);
     let query = QueryConsumerOffsetRequest {
         consumer_group: "CG",
         topic: "TopicA",
@@ -267,7 +267,9 @@ async fn a_filter_server_that_stops_during_pulls_loses_nothing() {
             .await
             .map(pulled)
         {
-            Ok(pulled) if [0, 20].contains(&pulled.code) => {
+            Ok(pulled)
+                if [response::SUCCESS, response::PULL_RETRY_IMMEDIATELY].contains(&pulled.code) =>
+            {
                 offset = pulled.next();
                 got.extend(pulled.sequence());
             }
@@ -296,7 +298,7 @@ async fn after_a_restart_of_the_broker_the_filter_server_is_listed_again_and_ser
     member.uploaded(SEQUENCE_ID).await;
     s.broker.take().unwrap().stop().await;
     let away = member.pull(0).await;
-    assert_eq!(away.code, 1);
+    assert_eq!(away.code, response::SYSTEM_ERROR);
     assert!(
         away.remark.starts_with("Pull Callback Exception, "),
         "{}",
@@ -338,7 +340,7 @@ async fn a_second_address_on_the_connection_of_a_filter_server_is_ignored() {
         };
         let command = Command::request_with(request::REGISTER_FILTER_SERVER, &header);
         let answer = client.call(&addr, command, TIMEOUT).await.unwrap();
-        assert_eq!(answer.code, 0, "{}", answer.remark());
+        assert_eq!(answer.code, response::SUCCESS, "{}", answer.remark());
         assert_eq!(
             broker.state().filter_servers.addresses(),
             ["127.0.0.1:7001"]
@@ -404,7 +406,7 @@ async fn route(name_server: SocketAddr, topic: &str) -> Option<TopicRouteData> {
         .unwrap();
     TopicRouteData::from_json(&answer.body)
         .ok()
-        .filter(|_| answer.code == 0)
+        .filter(|_| answer.code == response::SUCCESS)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -439,7 +441,7 @@ async fn routes_list_running_filter_servers() {
     member.uploaded(SEQUENCE_ID).await;
     let stopping = tokio::spawn(second.stop(Duration::from_secs(60)));
     listed(vec![first.advertised().to_owned()]).await;
-    assert_eq!(member.pull(0).await.code, 20);
+    assert_eq!(member.pull(0).await.code, response::PULL_RETRY_IMMEDIATELY);
     member.client.close(&member.server);
     tokio::time::timeout(TIMEOUT, stopping)
         .await

@@ -11,12 +11,15 @@ fn addresses_match_as_recorded_but_for_the_differences_that_the_module_names() {
         };
         let address: IpAddr = text(address).parse().unwrap();
         let found = AddressList::parse(text(pattern)).map(|list| list.matches(address));
-        let expands_zeros =
+        // The two deliberate differences from RocketMQ: `::` stands for all missing zero groups, and the parts after a
+        // `*` are checked too.
+        let matches_only_here =
             text(pattern) == "2001:db8::1-5" && text("2001:db8:0:0:0:0:0:3").parse() == Ok(address);
-        let reads_the_rest = text(pattern) == "127.*.0.1" && !address.to_string().ends_with(".0.1");
+        let matches_only_in_rocketmq =
+            text(pattern) == "127.*.0.1" && !address.to_string().ends_with(".0.1");
         match expected.as_str() {
-            "true" => assert_eq!(found, Ok(!reads_the_rest), "{row:?}"),
-            "false" => assert_eq!(found, Ok(expands_zeros), "{row:?}"),
+            "true" => assert_eq!(found, Ok(!matches_only_in_rocketmq), "{row:?}"),
+            "false" => assert_eq!(found, Ok(matches_only_here), "{row:?}"),
             error => assert!(error.contains("Exception") && found.is_err(), "{row:?}"),
         }
         rows += 1;

@@ -6,6 +6,8 @@ use minimq_protocol::internal::catalog::map::{Entry, Opaque};
 
 use crate::acl::internal::{CatalogUsers, UserError, Users};
 
+const BY_SUPER: bool = true;
+
 fn catalog_with(value: &str) -> Content {
     let entry = Entry::new("user/app".to_owned(), 1, Opaque(value.to_owned()));
     Content {
@@ -47,7 +49,7 @@ fn acl(decision: &str, count: usize) -> AclInfo {
 #[test]
 fn a_change_keeps_the_fields_of_a_later_release() {
     let catalog = catalog_with(r#"{"later":1,"password":"p"}"#);
-    let edits = edits_for(&catalog, |users| users.update(&status("disable"), true)).unwrap();
+    let edits = edits_for(&catalog, |users| users.update(&status("disable"), BY_SUPER)).unwrap();
     assert_eq!(
         edits.values["user/app"].as_ref().unwrap().0,
         r#"{"disabled":true,"later":1,"password":"p"}"#
@@ -63,13 +65,14 @@ fn an_unreadable_user_is_refused_and_can_only_be_deleted() {
     } = CatalogUsers::of(&catalog);
     assert!(!users.by_name["app"].is_enabled && decode_error.is_some());
     assert_eq!(Users::from_json(&users.to_json()).unwrap(), users);
-    assert!(edits_for(&catalog, |users| users.update(&status("enable"), true)).is_err());
-    let edits = edits_for(&catalog, |users| users.delete("app", true)).unwrap();
+    assert!(edits_for(&catalog, |users| users.update(&status("enable"), BY_SUPER)).is_err());
+    let edits = edits_for(&catalog, |users| users.delete("app", BY_SUPER)).unwrap();
     assert_eq!(edits.values["user/app"], None);
 }
 
 #[test]
 fn only_a_withdrawal_may_use_the_reserves_of_the_entry_and_the_catalog() {
+    // A grant may fill a user's entry up to 60 KiB, which holds 630 of these policy entries but not 660.
     let granted = edits_for(&catalog_with(r#"{"password":"p"}"#), |users| {
         users.merge_acl(&acl("Allow", 630))
     })

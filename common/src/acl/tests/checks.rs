@@ -1,5 +1,17 @@
 //! What a request may do.
 
+use minimq_protocol::code::request::{
+    CLEAN_EXPIRED_CONSUMEQUEUE, CLEAN_UNUSED_TOPIC, CLONE_GROUP_OFFSET, CONSUMER_SEND_MSG_BACK,
+    DELETE_ACL_CONFIG, DELETE_EXPIRED_COMMITLOG, DELETE_SUBSCRIPTIONGROUP, DELETE_TOPIC_IN_BROKER,
+    END_TRANSACTION, GET_BROKER_CONFIG, GET_CONSUMER_LIST_BY_GROUP, GET_ROUTEINFO_BY_TOPIC,
+    HEART_BEAT, INVOKE_BROKER_TO_RESET_OFFSET, PULL_MESSAGE, QUERY_CONSUMER_OFFSET, QUERY_MESSAGE,
+    REGISTER_FILTER_SERVER, REGISTER_MESSAGE_FILTER_CLASS, RESUME_CHECK_HALF_MESSAGE,
+    SEND_BATCH_MESSAGE, SEND_MESSAGE, SEND_MESSAGE_V2, SEND_REPLY_MESSAGE, SEND_REPLY_MESSAGE_V2,
+    UNREGISTER_CLIENT, UPDATE_AND_CREATE_ACL_CONFIG, UPDATE_AND_CREATE_SUBSCRIPTIONGROUP,
+    UPDATE_AND_CREATE_TOPIC, UPDATE_BROKER_CONFIG, UPDATE_CONSUMER_OFFSET,
+    UPDATE_GLOBAL_WHITE_ADDRS_CONFIG, VIEW_MESSAGE_BY_ID,
+};
+
 use super::*;
 
 #[test]
@@ -21,7 +33,15 @@ fn permissions_are_as_recorded() {
 #[test]
 fn requests_without_key_are_refused_whatever_they_want() {
     let acl = acl(FILE);
-    for code in [10, 17, 25, 26, 34, 105, 310] {
+    for code in [
+        SEND_MESSAGE,
+        UPDATE_AND_CREATE_TOPIC,
+        UPDATE_BROKER_CONFIG,
+        GET_BROKER_CONFIG,
+        HEART_BEAT,
+        GET_ROUTEINFO_BY_TOPIC,
+        SEND_MESSAGE_V2,
+    ] {
         assert_eq!(
             acl.send("192.168.7.7", code, &[], b""),
             Err(AclError::NoAccessKey),
@@ -56,32 +76,38 @@ fn requests_without_key_are_refused_whatever_they_want() {
 fn wrong_key_secret_body_or_field_is_refused() {
     let acl = acl(FILE);
     let topic = [("topic", "TPUB")];
-    assert_eq!(acl.user(10, &topic), Ok(Pass::Signed));
+    assert_eq!(acl.user(SEND_MESSAGE, &topic), Ok(Pass::Signed));
     assert_eq!(
-        acl.ask("nobodyKey", "exampleSecret", 10, &topic),
+        acl.ask("nobodyKey", "exampleSecret", SEND_MESSAGE, &topic),
         Err(AclError::UnknownAccount("nobodyKey".into()))
     );
     let wrong = Err(AclError::WrongSignature("exampleUser".into()));
-    assert_eq!(acl.ask("exampleUser", "otherSecret", 10, &topic), wrong);
-    assert_eq!(acl.ask("exampleUser", "", 10, &topic), wrong);
+    assert_eq!(
+        acl.ask("exampleUser", "otherSecret", SEND_MESSAGE, &topic),
+        wrong
+    );
+    assert_eq!(acl.ask("exampleUser", "", SEND_MESSAGE, &topic), wrong);
 
     let mut fields = vec![("topic", "TPUB"), ("AccessKey", "exampleUser")];
     let signature = acl_signature::sign("exampleSecret", fields.iter().copied(), b"body");
     fields.push(("Signature", &signature));
     assert_eq!(
-        acl.send("192.168.7.7", 10, &fields, b"body"),
+        acl.send("192.168.7.7", SEND_MESSAGE, &fields, b"body"),
         Ok(Pass::Signed)
     );
-    assert_eq!(acl.send("192.168.7.7", 10, &fields, b"Body"), wrong);
+    assert_eq!(
+        acl.send("192.168.7.7", SEND_MESSAGE, &fields, b"Body"),
+        wrong
+    );
     let with = |name, value| [fields.as_slice(), &[(name, value)]].concat();
     assert_eq!(
-        acl.send("192.168.7.7", 10, &with("bname", "x"), b"body"),
+        acl.send("192.168.7.7", SEND_MESSAGE, &with("bname", "x"), b"body"),
         wrong
     );
     assert_eq!(
         acl.send(
             "192.168.7.7",
-            12,
+            QUERY_MESSAGE,
             &with("_UNIQUE_KEY_QUERY", "true"),
             b"body"
         ),
@@ -89,16 +115,26 @@ fn wrong_key_secret_body_or_field_is_refused() {
         "excluded from the signature"
     );
     assert_eq!(
-        acl.send("192.168.7.7", 10, &with("Signature", "AAAA"), b"body"),
+        acl.send(
+            "192.168.7.7",
+            SEND_MESSAGE,
+            &with("Signature", "AAAA"),
+            b"body"
+        ),
         wrong,
         "the last field counts"
     );
     assert_eq!(
-        acl.send("192.168.7.7", 10, &with("topic", "TBOTH"), b"body"),
+        acl.send(
+            "192.168.7.7",
+            SEND_MESSAGE,
+            &with("topic", "TBOTH"),
+            b"body"
+        ),
         wrong
     );
     assert_eq!(
-        acl.send("192.168.7.7", 10, &fields[..2], b"body"),
+        acl.send("192.168.7.7", SEND_MESSAGE, &fields[..2], b"body"),
         wrong,
         "no signature"
     );
@@ -114,11 +150,11 @@ fn an_account_s_own_white_list_passes_without_signature() {
     let acl = acl(FILE);
     let fields = [("topic", "TDENY"), ("AccessKey", "exampleUser")];
     assert_eq!(
-        acl.send("10.9.0.20", 10, &fields, b""),
+        acl.send("10.9.0.20", SEND_MESSAGE, &fields, b""),
         Ok(Pass::AccountWhiteList)
     );
     assert_eq!(
-        acl.send("10.9.0.21", 10, &fields, b""),
+        acl.send("10.9.0.21", SEND_MESSAGE, &fields, b""),
         Err(AclError::WrongSignature("exampleUser".into()))
     );
 }
@@ -126,8 +162,15 @@ fn an_account_s_own_white_list_passes_without_signature() {
 #[test]
 fn topic_permissions_decide_over_sends_and_pulls() {
     let acl = acl(FILE);
-    for code in [10, 310, 320, 324, 325] {
-        let name = if code == 10 || code == 324 {
+    for code in [
+        SEND_MESSAGE,
+        SEND_MESSAGE_V2,
+        SEND_BATCH_MESSAGE,
+        SEND_REPLY_MESSAGE,
+        SEND_REPLY_MESSAGE_V2,
+    ] {
+        // The other requests have one-letter field names, of which `b` is the topic.
+        let name = if code == SEND_MESSAGE || code == SEND_REPLY_MESSAGE {
             "topic"
         } else {
             "b"
@@ -149,7 +192,7 @@ fn topic_permissions_decide_over_sends_and_pulls() {
             );
         }
     }
-    let pull = |topic, group| acl.user(11, &[("topic", topic), ("consumerGroup", group)]);
+    let pull = |topic, group| acl.user(PULL_MESSAGE, &[("topic", topic), ("consumerGroup", group)]);
     assert_eq!(pull("TBOTH", "anyGroup"), Ok(Pass::Signed));
     assert_eq!(
         pull("TBOTH", "GDENY"),
@@ -159,12 +202,15 @@ fn topic_permissions_decide_over_sends_and_pulls() {
         pull("TPUB", "anyGroup"),
         Err(AclError::NoTopicPermission("TPUB".into()))
     );
-    assert_eq!(acl.user(12, &[("topic", "TSUB")]), Ok(Pass::Signed));
     assert_eq!(
-        acl.user(12, &[("topic", "TPUB")]),
+        acl.user(QUERY_MESSAGE, &[("topic", "TSUB")]),
+        Ok(Pass::Signed)
+    );
+    assert_eq!(
+        acl.user(QUERY_MESSAGE, &[("topic", "TPUB")]),
         Err(AclError::NoTopicPermission("TPUB".into()))
     );
-    for code in [35, 38] {
+    for code in [UNREGISTER_CLIENT, GET_CONSUMER_LIST_BY_GROUP] {
         assert_eq!(
             acl.user(code, &[("consumerGroup", "GDENY")]),
             Err(AclError::NoGroupPermission("GDENY".into()))
@@ -176,24 +222,24 @@ fn topic_permissions_decide_over_sends_and_pulls() {
         assert_eq!(acl.user(code, &[]), Ok(Pass::Signed));
     }
     assert_eq!(
-        acl.user(36, &[("group", "GDENY")]),
+        acl.user(CONSUMER_SEND_MSG_BACK, &[("group", "GDENY")]),
         Err(AclError::NoGroupPermission("GDENY".into()))
     );
     let both = [("topic", "TPUB"), ("consumerGroup", "x")];
-    for code in [15, 302] {
+    for code in [UPDATE_CONSUMER_OFFSET, REGISTER_MESSAGE_FILTER_CLASS] {
         assert_eq!(
             acl.user(code, &both),
             Err(AclError::NoTopicPermission("TPUB".into()))
         );
     }
-    for code in [14, 33, 37] {
+    for code in [QUERY_CONSUMER_OFFSET, VIEW_MESSAGE_BY_ID, END_TRANSACTION] {
         assert_eq!(
             acl.user(code, &both),
             Ok(Pass::Signed),
             "a signature is enough"
         );
     }
-    assert_eq!(needs_of(34, |_| None), None);
+    assert_eq!(needs_of(HEART_BEAT, |_| None), None);
 }
 
 #[test]
@@ -206,7 +252,7 @@ fn heartbeats_pass_their_needs_from_the_body() {
         let peer = "192.168.7.7".parse().unwrap();
         acl.control.check(
             &Request {
-                code: 34,
+                code: HEART_BEAT,
                 fields: || fields,
                 body: b"{}",
                 peer,
@@ -239,8 +285,8 @@ fn heartbeats_pass_their_needs_from_the_body() {
 #[test]
 fn retry_and_dead_letter_topics_follow_their_group() {
     let acl = acl(&FILE.replace("- TDENY=DENY", "- '%DLQ%GDENY=SUB'"));
-    for code in [10, 310] {
-        let name = if code == 10 { "topic" } else { "b" };
+    for code in [SEND_MESSAGE, SEND_MESSAGE_V2] {
+        let name = if code == SEND_MESSAGE { "topic" } else { "b" };
         for prefix in ["%RETRY%", "%DLQ%"] {
             assert_eq!(
                 acl.user(code, &[(name, &format!("{prefix}billing"))]),
@@ -250,14 +296,14 @@ fn retry_and_dead_letter_topics_follow_their_group() {
         let refused = Err(AclError::NoGroupPermission("GDENY".into()));
         assert_eq!(acl.user(code, &[(name, "%RETRY%GDENY")]), refused);
     }
-    let pull = |topic| acl.user(12, &[("topic", topic)]);
+    let pull = |topic| acl.user(QUERY_MESSAGE, &[("topic", topic)]);
     assert_eq!(pull("%DLQ%GDENY"), Ok(Pass::Signed), "listed by itself");
     assert_eq!(
         pull("%RETRY%GDENY"),
         Err(AclError::NoGroupPermission("GDENY".into()))
     );
     assert_eq!(
-        acl.user(10, &[("topic", "%DLQ%GDENY")]),
+        acl.user(SEND_MESSAGE, &[("topic", "%DLQ%GDENY")]),
         Err(AclError::NoTopicPermission("%DLQ%GDENY".into()))
     );
 }
@@ -265,10 +311,16 @@ fn retry_and_dead_letter_topics_follow_their_group() {
 #[test]
 fn every_account_may_publish_traces_and_nothing_else_there() {
     let acl = acl(FILE);
-    assert_eq!(acl.user(310, &[("b", TRACE_TOPIC)]), Ok(Pass::Signed));
-    let pull = acl.user(11, &[("topic", TRACE_TOPIC), ("consumerGroup", "g")]);
+    assert_eq!(
+        acl.user(SEND_MESSAGE_V2, &[("b", TRACE_TOPIC)]),
+        Ok(Pass::Signed)
+    );
+    let pull = acl.user(
+        PULL_MESSAGE,
+        &[("topic", TRACE_TOPIC), ("consumerGroup", "g")],
+    );
     assert_eq!(pull, Err(AclError::NoTopicPermission(TRACE_TOPIC.into())));
-    let two = acl.user(310, &[("b", TRACE_TOPIC), ("topic", "TSUB")]);
+    let two = acl.user(SEND_MESSAGE_V2, &[("b", TRACE_TOPIC), ("topic", "TSUB")]);
     assert_eq!(
         two,
         Err(AclError::NoTopicPermission("TSUB".into())),
@@ -280,7 +332,20 @@ fn every_account_may_publish_traces_and_nothing_else_there() {
 fn admin_codes_need_an_admin() {
     let acl = acl(FILE);
     for code in [
-        17, 25, 50, 51, 53, 200, 207, 215, 222, 306, 314, 316, 323, 329,
+        UPDATE_AND_CREATE_TOPIC,
+        UPDATE_BROKER_CONFIG,
+        UPDATE_AND_CREATE_ACL_CONFIG,
+        DELETE_ACL_CONFIG,
+        UPDATE_GLOBAL_WHITE_ADDRS_CONFIG,
+        UPDATE_AND_CREATE_SUBSCRIPTIONGROUP,
+        DELETE_SUBSCRIPTIONGROUP,
+        DELETE_TOPIC_IN_BROKER,
+        INVOKE_BROKER_TO_RESET_OFFSET,
+        CLEAN_EXPIRED_CONSUMEQUEUE,
+        CLONE_GROUP_OFFSET,
+        CLEAN_UNUSED_TOPIC,
+        RESUME_CHECK_HALF_MESSAGE,
+        DELETE_EXPIRED_COMMITLOG,
     ] {
         let refused = AclError::NeedsAdmin {
             code,
@@ -299,12 +364,12 @@ fn admin_codes_need_an_admin() {
         );
     }
     assert_eq!(
-        acl.user(301, &[]),
+        acl.user(REGISTER_FILTER_SERVER, &[]),
         Ok(Pass::Signed),
         "granted to the filter server's account"
     );
     assert_eq!(
-        acl.ask("boundAdmin", "boundSecret", 301, &[]),
+        acl.ask("boundAdmin", "boundSecret", REGISTER_FILTER_SERVER, &[]),
         Ok(Pass::Signed)
     );
 }
@@ -312,14 +377,26 @@ fn admin_codes_need_an_admin() {
 #[test]
 fn an_admin_with_lists_is_bound_by_them() {
     let acl = acl(FILE);
-    let bound = |topic| acl.ask("boundAdmin", "boundSecret", 10, &[("topic", topic)]);
+    let bound = |topic| {
+        acl.ask(
+            "boundAdmin",
+            "boundSecret",
+            SEND_MESSAGE,
+            &[("topic", topic)],
+        )
+    };
     assert_eq!(bound("TPUB"), Ok(Pass::Signed));
     assert_eq!(
         bound("other"),
         Err(AclError::NoTopicPermission("other".into()))
     );
     assert_eq!(
-        acl.ask("exampleAdmin", "12345678", 10, &[("topic", "other")]),
+        acl.ask(
+            "exampleAdmin",
+            "12345678",
+            SEND_MESSAGE,
+            &[("topic", "other")]
+        ),
         Ok(Pass::Signed)
     );
 }
@@ -331,6 +408,7 @@ fn the_digest_follows_the_rules_and_covers_secrets_only_for_admins() {
         ["exampleAdmin", "exampleUser"].map(|asker| acl.control.digest(asker))
     };
     let before = digests(FILE);
+    // Whether a replacement in the file changes the digest that the admin gets, and the one that the user gets.
     let differ = |from, to| {
         let after = digests(&FILE.replace(from, to));
         [0, 1].map(|asker| after[asker] != before[asker])

@@ -10,6 +10,7 @@ use crate::acl::{
 use crate::clock::Clock;
 use bytes::{Bytes, BytesMut};
 use minimq_protocol::acl_signature::SigningKey;
+use minimq_protocol::code::request::SEND_MESSAGE_V2;
 use minimq_protocol::{Command, SerializeType, frame};
 
 const ACCOUNTS: &str = "
@@ -102,7 +103,7 @@ fn signed_requests_recorded_from_java_pass_and_altered_ones_do_not() {
 #[test]
 fn a_check_allocates_nothing() {
     let (_folder, control) = control();
-    let mut command = Command::request(310).with_body(vec![7; 1024]);
+    let mut command = Command::request(SEND_MESSAGE_V2).with_body(vec![7; 1024]);
     command.serialize = SerializeType::Rocketmq;
     for (name, value) in [
         ("a", "producers"),

@@ -1,5 +1,9 @@
 //! Reading and reloading access control files, and changing them by request.
 
+use minimq_protocol::code::request::{
+    GET_CONSUMER_LIST_BY_GROUP, QUERY_CONSUMER_OFFSET, SEND_MESSAGE, UPDATE_AND_CREATE_TOPIC,
+};
+
 use super::*;
 
 #[test]
@@ -65,10 +69,13 @@ fn unusual_spellings_of_values_are_read() {
          - accessKey: \"quoted key\"\n  secretKey: ~secret~\n  admin: ja\n  topicPerms:\n  groupPerms: []\n  \
          defaultTopicPerm: PUBB\n  unknownField: {a: 1}\n",
     );
-    assert_eq!(acl.ask("0012345678", "1e100000", 17, &[]), Ok(Pass::Signed));
+    assert_eq!(
+        acl.ask("0012345678", "1e100000", UPDATE_AND_CREATE_TOPIC, &[]),
+        Ok(Pass::Signed)
+    );
     let refused = Err(AclError::NoTopicPermission("t".into()));
     assert_eq!(
-        acl.ask("quoted key", "~secret~", 10, &[("topic", "t")]),
+        acl.ask("quoted key", "~secret~", SEND_MESSAGE, &[("topic", "t")]),
         refused,
         "an unknown permission denies"
     );
@@ -89,7 +96,11 @@ fn the_words_for_an_administrator_are_those_of_rocketmq() {
         let acl = acl(&format!(
             "accounts:\n- accessKey: exampleUser\n  secretKey: exampleSecret\n  admin: {word}\n"
         ));
-        assert_eq!(acl.user(17, &[]).is_ok(), admin, "{word}");
+        assert_eq!(
+            acl.user(UPDATE_AND_CREATE_TOPIC, &[]).is_ok(),
+            admin,
+            "{word}"
+        );
         // A change of another account writes a value that RocketMQ accepts.
         let update = AccountUpdate {
             access_key: "anotherUser".into(),
@@ -111,7 +122,10 @@ fn a_file_saved_by_windows_is_read() {
         fs::write(folder.path().join("plain_acl.yml"), bytes).unwrap();
         let control = open_in(folder.path()).unwrap();
         let acl = Acl { control, folder };
-        assert_eq!(acl.user(10, &[("topic", "TPUB")]), Ok(Pass::Signed));
+        assert_eq!(
+            acl.user(SEND_MESSAGE, &[("topic", "TPUB")]),
+            Ok(Pass::Signed)
+        );
     }
     let folder = tempdir().unwrap();
     let path = folder.path().join("plain_acl.yml");
@@ -140,7 +154,7 @@ fn a_missing_file_is_created_empty_private_and_lets_nobody_in() {
     assert_eq!(
         control.versions()[0].version,
         DataVersion {
-            timestamp: 5000,
+            timestamp: NOW_MS,
             counter: 0
         }
     );
@@ -164,12 +178,23 @@ fn the_first_file_with_a_key_counts_and_white_lists_join() {
         control: open_in(folder.path()).unwrap(),
         folder,
     };
-    assert_eq!(acl.user(10, &[("topic", "TPUB")]), Ok(Pass::Signed));
     assert_eq!(
-        acl.ask("secondUser", "secondSecret", 10, &[("topic", "x")]),
+        acl.user(SEND_MESSAGE, &[("topic", "TPUB")]),
         Ok(Pass::Signed)
     );
-    assert_eq!(acl.send("::9", 10, &[], b""), Ok(Pass::GlobalWhiteList));
+    assert_eq!(
+        acl.ask(
+            "secondUser",
+            "secondSecret",
+            SEND_MESSAGE,
+            &[("topic", "x")]
+        ),
+        Ok(Pass::Signed)
+    );
+    assert_eq!(
+        acl.send("::9", SEND_MESSAGE, &[], b""),
+        Ok(Pass::GlobalWhiteList)
+    );
     let paths: Vec<PathBuf> = acl
         .control
         .versions()
@@ -181,10 +206,18 @@ fn the_first_file_with_a_key_counts_and_white_lists_join() {
     // A deleted account is gone from every file.
     acl.control.delete_account("exampleUser").unwrap();
     let unknown = Err(AclError::UnknownAccount("exampleUser".into()));
-    assert_eq!(acl.user(10, &[("topic", "TPUB")]), unknown);
-    assert_eq!(acl.ask("exampleUser", "otherSecret", 10, &[]), unknown);
+    assert_eq!(acl.user(SEND_MESSAGE, &[("topic", "TPUB")]), unknown);
     assert_eq!(
-        acl.ask("secondUser", "secondSecret", 10, &[("topic", "x")]),
+        acl.ask("exampleUser", "otherSecret", SEND_MESSAGE, &[]),
+        unknown
+    );
+    assert_eq!(
+        acl.ask(
+            "secondUser",
+            "secondSecret",
+            SEND_MESSAGE,
+            &[("topic", "x")]
+        ),
         Ok(Pass::Signed)
     );
 
@@ -192,7 +225,7 @@ fn the_first_file_with_a_key_counts_and_white_lists_join() {
     fs::remove_file(more.join("a.yaml")).unwrap();
     assert_eq!(acl.control.poll(), Poll::Reloaded);
     assert_eq!(
-        acl.ask("secondUser", "secondSecret", 10, &[]),
+        acl.ask("secondUser", "secondSecret", SEND_MESSAGE, &[]),
         Err(AclError::UnknownAccount("secondUser".into()))
     );
     fs::write(
@@ -203,7 +236,7 @@ fn the_first_file_with_a_key_counts_and_white_lists_join() {
     assert_eq!(acl.control.poll(), Poll::Reloaded);
     assert_eq!(acl.control.poll(), Poll::Unchanged);
     assert_eq!(
-        acl.ask("thirdUser", "thirdSecret", 14, &[]),
+        acl.ask("thirdUser", "thirdSecret", QUERY_CONSUMER_OFFSET, &[]),
         Ok(Pass::Signed)
     );
 }
@@ -215,7 +248,7 @@ fn a_changed_file_is_taken_over_and_a_broken_one_keeps_the_rules_of_before() {
     assert_eq!(acl.control.poll(), Poll::Unchanged);
     acl.write(&FILE.replace("TSUB=SUB", "TSUB=PUB"));
     assert_eq!(acl.control.poll(), Poll::Reloaded);
-    assert_eq!(acl.user(10, &topic), Ok(Pass::Signed));
+    assert_eq!(acl.user(SEND_MESSAGE, &topic), Ok(Pass::Signed));
 
     for broken in [
         "accounts: [",
@@ -227,7 +260,7 @@ fn a_changed_file_is_taken_over_and_a_broken_one_keeps_the_rules_of_before() {
         acl.write(broken);
         assert_eq!(acl.control.poll(), Poll::Kept, "{broken}");
         assert_eq!(acl.control.poll(), Poll::Kept, "{broken}");
-        assert_eq!(acl.user(10, &topic), Ok(Pass::Signed), "{broken}");
+        assert_eq!(acl.user(SEND_MESSAGE, &topic), Ok(Pass::Signed), "{broken}");
         let update = AccountUpdate {
             access_key: "exampleUser".into(),
             ..AccountUpdate::default()
@@ -240,12 +273,12 @@ fn a_changed_file_is_taken_over_and_a_broken_one_keeps_the_rules_of_before() {
     }
     fs::remove_file(acl.file()).unwrap();
     assert_eq!(acl.control.poll(), Poll::Kept);
-    assert_eq!(acl.user(10, &topic), Ok(Pass::Signed));
+    assert_eq!(acl.user(SEND_MESSAGE, &topic), Ok(Pass::Signed));
 
     acl.write(FILE);
     assert_eq!(acl.control.poll(), Poll::Reloaded);
     assert_eq!(
-        acl.user(10, &topic),
+        acl.user(SEND_MESSAGE, &topic),
         Err(AclError::NoTopicPermission("TSUB".into()))
     );
     acl.write("accounts: []\n");
@@ -267,7 +300,7 @@ fn a_broken_file_in_the_folder_does_not_touch_the_others() {
     acl.write(&FILE.replace("TSUB=SUB", "TSUB=PUB"));
     assert_eq!(acl.control.poll(), Poll::Kept);
     assert_eq!(
-        acl.user(10, &[("topic", "TSUB")]),
+        acl.user(SEND_MESSAGE, &[("topic", "TSUB")]),
         Ok(Pass::Signed),
         "the change of the other file is in force"
     );
@@ -318,7 +351,7 @@ async fn watching_takes_changes_over_until_it_is_stopped() {
     fs::write(&new, "globalWhiteRemoteAddresses: ['*']").unwrap();
     fs::rename(&new, folder.path().join("plain_acl.yml")).unwrap();
     let request = Request {
-        code: 10,
+        code: SEND_MESSAGE,
         fields: || [("", ""); 0],
         body: b"",
         peer: "1.2.3.4".parse().unwrap(),
@@ -344,18 +377,21 @@ fn accounts_are_changed_in_the_file_and_at_once() {
         ..AccountUpdate::default()
     };
     acl.control.update_account(&update).unwrap();
-    assert_eq!(acl.user(10, &[("topic", "TNEW")]), Ok(Pass::Signed));
     assert_eq!(
-        acl.user(10, &[("topic", "TPUB")]),
+        acl.user(SEND_MESSAGE, &[("topic", "TNEW")]),
+        Ok(Pass::Signed)
+    );
+    assert_eq!(
+        acl.user(SEND_MESSAGE, &[("topic", "TPUB")]),
         Err(AclError::NoTopicPermission("TPUB".into()))
     );
     assert_eq!(
-        acl.user(38, &[("consumerGroup", "GDENY")]),
+        acl.user(GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "GDENY")]),
         Err(AclError::NoGroupPermission("GDENY".into()))
     );
     let fields = [("AccessKey", "exampleUser")];
     assert_eq!(
-        acl.send("10.9.0.3", 10, &fields, b""),
+        acl.send("10.9.0.3", SEND_MESSAGE, &fields, b""),
         Ok(Pass::AccountWhiteList)
     );
 
@@ -369,7 +405,10 @@ fn accounts_are_changed_in_the_file_and_at_once() {
         ..AccountUpdate::default()
     };
     acl.control.update_account(&update).unwrap();
-    assert_eq!(acl.ask("newUserKey", "87654321", 17, &[]), Ok(Pass::Signed));
+    assert_eq!(
+        acl.ask("newUserKey", "87654321", UPDATE_AND_CREATE_TOPIC, &[]),
+        Ok(Pass::Signed)
+    );
 
     // The file has all changes and keeps unknown fields. The backup has the previous content.
     let text = fs::read_to_string(acl.file()).unwrap();
@@ -392,24 +431,24 @@ fn accounts_are_changed_in_the_file_and_at_once() {
         folder: acl.folder,
     };
     assert_eq!(
-        again.ask("newUserKey", "87654321", 17, &[]),
+        again.ask("newUserKey", "87654321", UPDATE_AND_CREATE_TOPIC, &[]),
         Ok(Pass::Signed)
     );
     assert_eq!(
-        again.ask("exampleAdmin", "12345678", 17, &[]),
+        again.ask("exampleAdmin", "12345678", UPDATE_AND_CREATE_TOPIC, &[]),
         Ok(Pass::Signed)
     );
     assert_eq!(
         again.control.versions()[0].version,
         DataVersion {
-            timestamp: 5000,
+            timestamp: NOW_MS,
             counter: 2
         }
     );
 
     again.control.delete_account("newUserKey").unwrap();
     assert_eq!(
-        again.ask("newUserKey", "87654321", 17, &[]),
+        again.ask("newUserKey", "87654321", UPDATE_AND_CREATE_TOPIC, &[]),
         Err(AclError::UnknownAccount("newUserKey".into()))
     );
     assert!(matches!(
@@ -430,13 +469,16 @@ fn a_hand_edit_and_a_request_both_stay() {
     acl.control
         .update_white_list(&["172.16.0.1".into()], None)
         .unwrap();
-    assert_eq!(acl.user(10, &[("topic", "TSUB")]), Ok(Pass::Signed));
     assert_eq!(
-        acl.send("172.16.0.1", 10, &[], b""),
+        acl.user(SEND_MESSAGE, &[("topic", "TSUB")]),
+        Ok(Pass::Signed)
+    );
+    assert_eq!(
+        acl.send("172.16.0.1", SEND_MESSAGE, &[], b""),
         Ok(Pass::GlobalWhiteList)
     );
     assert_eq!(
-        acl.send("10.1.3.4", 10, &[], b""),
+        acl.send("10.1.3.4", SEND_MESSAGE, &[], b""),
         Err(AclError::NoAccessKey),
         "the list is replaced"
     );
@@ -537,7 +579,7 @@ fn wrong_changes_are_refused_and_change_nothing() {
         .update_white_list(&[], Some(acl.file().to_str().unwrap()))
         .unwrap();
     assert_eq!(
-        acl.send("10.1.3.4", 10, &[], b""),
+        acl.send("10.1.3.4", SEND_MESSAGE, &[], b""),
         Err(AclError::NoAccessKey)
     );
 }

@@ -47,6 +47,9 @@ accounts:
       - TPUB=PUB
 ";
 
+/// The time at which the clock of [`open_in`] stands.
+const NOW_MS: i64 = 5000;
+
 struct Acl {
     folder: TempDir,
     control: AccessControl,
@@ -62,7 +65,7 @@ fn settings(folder: &Path) -> AclSettings {
 }
 
 fn open_in(folder: &Path) -> Result<AccessControl, AclFileError> {
-    AccessControl::open(settings(folder), Clock::manual(5000).0)
+    AccessControl::open(settings(folder), Clock::manual(NOW_MS).0)
 }
 
 fn acl(text: &str) -> Acl {
@@ -99,6 +102,7 @@ impl Acl {
         self.send("192.168.7.7", code, &fields, b"body")
     }
 
+    /// Checks a request from `peer` as it is, without signing it.
     fn send(
         &self,
         peer: &str,
@@ -123,11 +127,13 @@ impl Acl {
         self.control.check(&request, needs)
     }
 
+    /// As [`Self::ask`], for `exampleUser`.
     fn user(&self, code: i32, fields: &[(&str, &str)]) -> Result<Pass, AclError> {
         self.ask("exampleUser", "exampleSecret", code, fields)
     }
 }
 
+/// The rows of a table of values recorded from RocketMQ, without its heading.
 fn golden(name: &str) -> Vec<Vec<String>> {
     let path = format!(
         "{}/../tests/golden/values/{name}",

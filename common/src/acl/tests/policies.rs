@@ -6,6 +6,8 @@ use minimq_protocol::header::{CheckAccessRequest, SdkCaller};
 use super::*;
 use crate::acl::internal::*;
 
+const BY_SUPER: bool = true;
+
 fn open_users(folder: &Path, change: impl FnOnce(&mut UserSettings)) -> AccessControl {
     let mut users = UserSettings {
         file: folder.join(USERS_FILE),
@@ -14,7 +16,8 @@ fn open_users(folder: &Path, change: impl FnOnce(&mut UserSettings)) -> AccessCo
         ..UserSettings::default()
     };
     change(&mut users);
-    AccessControl::open_kinds(settings(folder), false, Some(users), Clock::system()).unwrap()
+    let has_accounts = false;
+    AccessControl::open_kinds(settings(folder), has_accounts, Some(users), Clock::system()).unwrap()
 }
 
 /// The user `u` with the password `p`, and entries of the form `POLICY DECISION ACTION RESOURCE ADDRESS…`.
@@ -39,7 +42,7 @@ fn user_with(entries: &[&str], change: impl FnOnce(&mut UserSettings)) -> Acl {
     let made = control.change_users(|users| {
         users.create(
             &UserInfo::from_json(br#"{"username":"u","password":"p"}"#)?,
-            true,
+            BY_SUPER,
         )?;
         users.merge_acl(&AclInfo::from_json(acl.as_bytes())?)
     });
@@ -176,6 +179,7 @@ fn only_a_trusted_proxy_is_believed_about_the_address_of_its_client() {
         users.without_authentication =
             Exemptions::parse("apache.rocketmq.v2.SendMessageRequest").unwrap();
     });
+    // `allowed` is for the topics "inside" and "outside". Behind an untrusted proxy, both addresses must be allowed.
     for (client, proxy, allowed) in [
         ("10.0.0.1:1", "192.0.2.1", [true, false]),
         ("192.0.2.9:1", "192.0.2.1", [false, true]),
@@ -222,7 +226,7 @@ fn a_check_of_a_user_allocates_nothing_and_a_new_password_ends_its_callers() {
     let changes = acl.control.changes();
     let changed = UserInfo::from_json(br#"{"username":"u","password":"q"}"#).unwrap();
     acl.control
-        .change_users(|users| users.update(&changed, true))
+        .change_users(|users| users.update(&changed, BY_SUPER))
         .unwrap();
     assert!(changes.has_changed().unwrap());
     assert!(!acl.control.is_valid(&caller));
@@ -251,7 +255,7 @@ fn a_damaged_file_of_users_is_reported_and_never_comes_into_force() {
             acl.control
                 .change_users(|users| users.update(
                     &UserInfo::from_json(br#"{"username":"u","userType":"Super"}"#)?,
-                    true
+                    BY_SUPER
                 ))
                 .is_err()
         );
@@ -284,9 +288,11 @@ fn without_a_usable_file_only_withdrawals_count() {
         &["Custom Allow All Topic:T", "Custom Deny All Topic:D"],
         |_| {},
     );
+    // The file is written under this name first, so a directory there makes every write fail.
     let obstacle = acl.folder.path().join("users.json.tmp");
     fs::create_dir(&obstacle).unwrap();
-    for (change, counts) in [
+    // A change takes effect only if it grants nothing new. Each row starts from the rights that earlier rows leave.
+    for (change, takes_effect) in [
         (entry("T", "Allow", &["Pub"], &[]), true),
         (entry("T", "Allow", &["Pub", "Sub"], &[]), false),
         (entry("T", "Allow", &["Pub"], &["10.0.0.1"]), true),
@@ -303,10 +309,14 @@ fn without_a_usable_file_only_withdrawals_count() {
             .unwrap_err();
         assert_eq!(
             error.remark.contains("in force but not stored"),
-            counts,
+            takes_effect,
             "{change}"
         );
-        assert_eq!(acl.control.users().unwrap() != before, counts, "{change}");
+        assert_eq!(
+            acl.control.users().unwrap() != before,
+            takes_effect,
+            "{change}"
+        );
     }
     fs::remove_dir(obstacle).unwrap();
     acl.control.poll();
@@ -354,10 +364,11 @@ fn a_change_that_cannot_be_stored_does_not_count() {
     let folder = tempdir().unwrap();
     let blocked = folder.path().join("config");
     let control = open_users(&blocked, |_| {});
+    // A file in the place of the folder makes the write fail.
     fs::write(blocked, "no folder").unwrap();
     let user = UserInfo::from_json(br#"{"username":"u","password":"p"}"#).unwrap();
     let error = control
-        .change_users(|users| users.create(&user, true))
+        .change_users(|users| users.create(&user, BY_SUPER))
         .unwrap_err();
     assert!(error.remark.starts_with("nothing is changed"), "{error}");
     assert!(control.is_empty());
@@ -419,7 +430,7 @@ fn users_and_their_entries_are_limited() {
         acl.control.change_users(|users| {
             numbers.clone().try_for_each(|number| {
                 let text = format!(r#"{{"username":"u{number}","password":"p"}}"#);
-                users.create(&UserInfo::from_json(text.as_bytes())?, true)
+                users.create(&UserInfo::from_json(text.as_bytes())?, BY_SUPER)
             })
         })
     };
@@ -469,10 +480,10 @@ fn rights_can_be_withdrawn_from_a_file_beyond_the_limit() {
     add("Deny").unwrap();
     let disabled = UserInfo::from_json(br#"{"username":"u","userStatus":"disable"}"#).unwrap();
     control
-        .change_users(|users| users.update(&disabled, true))
+        .change_users(|users| users.update(&disabled, BY_SUPER))
         .unwrap();
     control
-        .change_users(|users| users.delete("v", true))
+        .change_users(|users| users.delete("v", BY_SUPER))
         .unwrap();
     assert!(!open_users(folder.path(), |_| {}).has_account("v"));
 }
