@@ -47,7 +47,7 @@ fn text(bytes: &[u8]) -> &str {
     std::str::from_utf8(bytes).unwrap()
 }
 
-/// Runs `-t` on a file with this text. Returns whether it passes, and the output.
+/// Runs `-t` on a file with this text. Returns whether it passes, and the standard error.
 fn check(home: &Path, file: &str) -> (bool, String) {
     let path = home.join("broker.conf");
     std::fs::write(&path, file).unwrap();

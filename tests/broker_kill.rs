@@ -18,16 +18,18 @@ fn a_killed_broker_keeps_what_it_acknowledged_under_synchronous_flush() {
         let begin = Instant::now();
         let mut broker = start_broker(store.path(), &SYNC_FLUSH);
         downtime.push(begin.elapsed());
-        let (begun, first) = mpsc::channel();
+        let (report, answers) = mpsc::channel();
         let producers: Vec<_> = (0..2)
             .map(|p| {
-                let (address, begun) = (broker.address.clone(), begun.clone());
-                std::thread::spawn(move || produce(&address, &format!("r{round}p{p}"), &[], &begun))
+                let (address, report) = (broker.address.clone(), report.clone());
+                std::thread::spawn(move || {
+                    produce(&address, &format!("r{round}p{p}"), &[], &report)
+                })
             })
             .collect();
         // Killed after a different number of answers in each round, so that each kill interrupts something else.
         for _ in 0..=(round * 61) {
-            first
+            answers
                 .recv_timeout(Duration::from_secs(20))
                 .expect("an answer");
         }

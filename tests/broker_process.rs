@@ -26,7 +26,7 @@ pub(crate) fn broker_command(store: &Path, settings: &[&str]) -> Process {
     keys.command(env!("CARGO_BIN_EXE_mqbroker"))
 }
 
-/// Starts that broker, and returns when it serves.
+/// Starts a broker, and returns when it serves.
 pub(crate) fn start_broker(store: &Path, settings: &[&str]) -> Program {
     Program::start(broker_command(store, settings))
 }
@@ -100,12 +100,12 @@ impl Wire {
 /// Bodies by queue and offset.
 pub(crate) type Messages = BTreeMap<(i32, i64), String>;
 
-/// Sends messages until the broker ends. Returns the acknowledged ones. An answer with a code in `less` means that the
-/// message is stored, but may be lost. Reports to `answers` for each answer whether it acknowledges its message.
+/// Sends messages until the broker ends. Returns the acknowledged ones. An answer with one of the `weak_codes` means
+/// that the message is stored, but may be lost. Reports to `answers` whether each answer acknowledges its message.
 pub(crate) fn produce(
     address: &str,
     name: &str,
-    less: &[i32],
+    weak_codes: &[i32],
     answers: &mpsc::Sender<bool>,
 ) -> Messages {
     let mut acknowledged = Messages::new();
@@ -129,7 +129,7 @@ pub(crate) fn produce(
             return acknowledged;
         };
         let (queue_id, body) = under_way.remove(&answer.opaque).unwrap();
-        let promised = !less.contains(&answer.code);
+        let promised = !weak_codes.contains(&answer.code);
         if promised {
             assert_eq!(answer.code, response::SUCCESS, "{}", answer.remark());
             let header: SendMessageResponse<'_> = answer.header().unwrap();

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use minimq_protocol::code::{request, response};
+use minimq_protocol::command::FLAG_RESPONSE;
 use minimq_protocol::frame::{self, Check, FrameError, MAX_FRAME_LEN};
 use minimq_protocol::header::{GetRouteInfoRequest, SendMessageRequest, SendMessageRequestV2};
 use minimq_protocol::{Command, Language, NoHeader, SerializeType, encode_answer_head, hex};
@@ -14,14 +15,15 @@ fn parse(text: &str) -> Command {
     frame::parse(unhex(text)).expect("a good frame")
 }
 
-const D1: &str =
+const ROUTE_REQUEST: &str =
     "000000260100002200690001990000000100000000000000000000000d0005746f706963000000025431";
-const D2: &str = "000000210100001d00110001990000000c00000001000000086e6f20746f70696300000000";
-const D3_HEADER: &str = "{\"code\":310,\"extFields\":{\"a\":\"pg\",\"b\":\"T1\",\"c\":\"TBW102\",\"d\":\"4\",\
+const NO_TOPIC_ANSWER: &str =
+    "000000210100001d00110001990000000c00000001000000086e6f20746f70696300000000";
+const SEND_JSON_HEADER: &str = "{\"code\":310,\"extFields\":{\"a\":\"pg\",\"b\":\"T1\",\"c\":\"TBW102\",\"d\":\"4\",\
     \"e\":\"0\",\"f\":\"0\",\"g\":\"1700000000000\",\"h\":\"0\",\"i\":\"WAIT\\u0001true\",\"j\":\"0\",\"k\":\"false\",\
     \"m\":\"false\",\"n\":\"brk-a\",\"Signature\":\"kEDxR0ECu3H2C7uAx3A6spO+Bqo=\",\"AccessKey\":\"RocketMQ\"},\
     \"flag\":0,\"language\":\"JAVA\",\"opaque\":12,\"serializeTypeCurrentRPC\":\"JSON\",\"version\":409}";
-const D4: &str = "000000ec010000e601360001990000000c0000000000000000000000d1000161000000027067000162000000025431\
+const SEND: &str = "000000ec010000e601360001990000000c0000000000000000000000d1000161000000027067000162000000025431\
     000163000000065442573130320001640000000134000165000000013000016600000001300001670000000d3137303030303030303030\
     303000016800000001300001690000000957414954017472756500016a000000013000016b0000000566616c736500016d000000056661\
     6c736500016e0000000562726b2d6100095369676e61747572650000001c6b4544785230454375334832433775417833413673704f2b42\
@@ -29,7 +31,7 @@ const D4: &str = "000000ec010000e601360001990000000c0000000000000000000000d10001
 
 #[test]
 fn a_binary_request_reads_and_writes_as_recorded() {
-    let command = parse(D1);
+    let command = parse(ROUTE_REQUEST);
     assert_eq!(
         (command.code, command.opaque, command.flag, command.version),
         (105, 1, 0, 409)
@@ -42,7 +44,7 @@ fn a_binary_request_reads_and_writes_as_recorded() {
             .topic,
         "T1"
     );
-    assert_eq!(command.to_frame(), unhex(D1));
+    assert_eq!(command.to_frame(), unhex(ROUTE_REQUEST));
 
     let header = GetRouteInfoRequest {
         topic: "T1",
@@ -51,25 +53,25 @@ fn a_binary_request_reads_and_writes_as_recorded() {
     let mut built = Command::request_with(request::GET_ROUTEINFO_BY_TOPIC, &header)
         .with_serialize(SerializeType::Rocketmq);
     built.opaque = 1;
-    assert_eq!(built.to_frame(), unhex(D1));
+    assert_eq!(built.to_frame(), unhex(ROUTE_REQUEST));
 }
 
 #[test]
 fn a_binary_answer_reads_and_writes_as_recorded() {
-    let command = parse(D2);
+    let command = parse(NO_TOPIC_ANSWER);
     assert_eq!(
         (command.code, command.opaque),
         (response::TOPIC_NOT_EXIST, 12)
     );
     assert!(command.is_response() && !command.is_oneway());
     assert_eq!(command.remark(), "no topic");
-    assert_eq!(command.to_frame(), unhex(D2));
+    assert_eq!(command.to_frame(), unhex(NO_TOPIC_ANSWER));
 
-    let mut request = parse(D1);
+    let mut request = parse(ROUTE_REQUEST);
     request.opaque = 12;
     request.mark_oneway();
     let built = Command::response_to(&request, response::TOPIC_NOT_EXIST).with_remark("no topic");
-    assert_eq!(built.to_frame(), unhex(D2));
+    assert_eq!(built.to_frame(), unhex(NO_TOPIC_ANSWER));
 
     let mut head = BytesMut::new();
     let remark = Some("no topic");
@@ -77,22 +79,23 @@ fn a_binary_answer_reads_and_writes_as_recorded() {
         &mut head,
         SerializeType::Rocketmq,
         12,
-        17,
+        response::TOPIC_NOT_EXIST,
         remark,
         None::<&NoHeader>,
         0,
     );
-    assert_eq!(head, unhex(D2));
+    assert_eq!(head, unhex(NO_TOPIC_ANSWER));
 }
 
 #[test]
 fn one_signed_send_reads_the_same_from_both_encodings() {
+    // The length field and the header word.
     let mut json = BytesMut::from(&unhex("0000014c00000146")[..]);
-    json.extend_from_slice(D3_HEADER.as_bytes());
+    json.extend_from_slice(SEND_JSON_HEADER.as_bytes());
     json.extend_from_slice(b"hi");
     let json = frame::parse(json.freeze()).expect("D3");
-    let binary = parse(D4);
-    assert_eq!(binary.to_frame(), unhex(D4));
+    let binary = parse(SEND);
+    assert_eq!(binary.to_frame(), unhex(SEND));
     assert_eq!(
         Command {
             serialize: SerializeType::Rocketmq,
@@ -122,6 +125,7 @@ fn one_signed_send_reads_the_same_from_both_encodings() {
 
 #[test]
 fn bad_frames_are_refused_as_soon_as_they_can_be() {
+    // The length field does not count its own 4 bytes, but `MAX_FRAME_LEN` does.
     let too_large = Err(FrameError::TooLarge {
         len: 16_777_217,
         max: MAX_FRAME_LEN,
@@ -178,8 +182,12 @@ fn bad_frames_are_refused_as_soon_as_they_can_be() {
     }
 }
 
+/// The encodings, as the first byte of the header word names them.
+const JSON: u32 = 0;
+const BINARY: u32 = 1;
+
 fn json_frame(header: &str) -> Bytes {
-    frame_of(0, header.as_bytes(), b"")
+    frame_of(JSON, header.as_bytes(), b"")
 }
 
 fn frame_of(kind: u32, header: &[u8], body: &[u8]) -> Bytes {
@@ -208,8 +216,9 @@ fn the_largest_frame_allowed_is_accepted_and_waited_for() {
         })
     );
     let header = b"{\"code\":9999}";
+    // The largest length field, less the header word and the header.
     let body = vec![0; 16_777_212 - 4 - header.len()];
-    let whole = frame_of(0, header, &body);
+    let whole = frame_of(JSON, header, &body);
     assert_eq!(
         frame::check(&whole, MAX_FRAME_LEN),
         Ok(Check::Whole { len: MAX_FRAME_LEN })
@@ -220,8 +229,9 @@ fn the_largest_frame_allowed_is_accepted_and_waited_for() {
 
 #[test]
 fn a_frame_is_incomplete_until_its_last_byte() {
-    let frame = unhex(D4);
+    let frame = unhex(SEND);
     for len in 0..frame.len() {
+        // Until the length field is whole, `check` asks for that field and the header word.
         let need = if len < 4 { 8 } else { frame.len() };
         assert_eq!(
             frame::check(&frame[..len], MAX_FRAME_LEN),
@@ -246,6 +256,8 @@ fn a_frame_is_incomplete_until_its_last_byte() {
 
 #[test]
 fn binary_headers_whose_lengths_run_past_their_block_are_refused() {
+    // Code, language, version, opaque and flag. After them come the remark and the ext fields, each behind a length of
+    // 4 bytes. Within the ext fields, a key has a length of 2 bytes, and a value one of 4.
     let fixed = "00690001990000000100000000";
     for (header, what) in [
         (
@@ -297,7 +309,7 @@ fn binary_headers_whose_lengths_run_past_their_block_are_refused() {
             "value longer than the ext fields",
         ),
     ] {
-        let error = frame::parse(frame_of(1, &unhex(header), b"")).expect_err(header);
+        let error = frame::parse(frame_of(BINARY, &unhex(header), b"")).expect_err(header);
         let FrameError::Binary { what: found, .. } = error else {
             panic!("{header}: {error}")
         };
@@ -313,7 +325,7 @@ fn a_binary_header_is_read_as_leniently_as_java_reads_it() {
         "0069630199000000010000000000000000{:08x}{ext}beef",
         ext.len() / 2
     );
-    let command = frame::parse(frame_of(1, &unhex(&header), b"body")).expect("a good frame");
+    let command = frame::parse(frame_of(BINARY, &unhex(&header), b"body")).expect("a good frame");
     assert_eq!(command.language, Language::Unknown(99));
     assert_eq!(command.body, "body");
     assert_eq!(command.ext.get("a"), Some("2"));
@@ -333,6 +345,7 @@ fn a_binary_header_is_read_as_leniently_as_java_reads_it() {
 #[test]
 fn what_cannot_be_sent_becomes_a_small_header_that_says_so() {
     let huge = "x".repeat(16_777_216);
+    // A binary header has 16 signed bits for a key's length.
     let long_key = "k".repeat(40_000);
     for (command, serialize) in [
         (
@@ -363,7 +376,7 @@ fn what_cannot_be_sent_becomes_a_small_header_that_says_so() {
         assert!(read.ext.is_empty());
 
         let mut answer = request;
-        answer.flag = 1;
+        answer.flag = FLAG_RESPONSE;
         let read = frame::parse(answer.to_frame()).expect("a good frame");
         assert_eq!(read.code, response::SYSTEM_ERROR);
     }

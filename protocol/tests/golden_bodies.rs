@@ -2,7 +2,9 @@
 //! value. Java's bodies encode to the same bytes wherever the order matters.
 
 use minimq_protocol::body::*;
+use minimq_protocol::code::request;
 use minimq_protocol::json::{self, BodyError, Flavour, FromValue, ToJson, Value};
+use minimq_protocol::version::V4_9_8;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::PathBuf;
@@ -42,9 +44,10 @@ fn rewrite<T: FromValue + ToJson + PartialEq + std::fmt::Debug>(
     Ok(Rewritten { java, standard })
 }
 
-/// The type of the JSON body of a request code and direction; `None` lists a kind that is not typed.
+/// Rewrites the body as the type that its request code and direction have. `None` if they have no type.
 fn rewrite_body(code: i64, direction: &str, bytes: &[u8]) -> Option<Result<Rewritten, BodyError>> {
-    let array_form = code == 220 && bytes.starts_with(br#"{"offsetTable":["#);
+    let array_form = code == i64::from(request::RESET_CONSUMER_CLIENT_OFFSET)
+        && bytes.starts_with(br#"{"offsetTable":["#);
     Some(match (code, direction) {
         (21, "response") => rewrite::<TopicConfigWrapper>(bytes),
         (28 | 103 | 219, "response") => rewrite::<KvTable>(bytes),
@@ -155,7 +158,9 @@ fn check(name: &str, code: i64, direction: &str, bytes: &[u8], java: bool) -> bo
             String::from_utf8_lossy(bytes),
             "{name}"
         );
-        let written = if serde_json::from_slice::<serde_json::Value>(bytes).is_ok() && code == 105 {
+        // Java sends a route as standard JSON to the clients that accept it.
+        let is_route = code == i64::from(request::GET_ROUTEINFO_BY_TOPIC);
+        let written = if serde_json::from_slice::<serde_json::Value>(bytes).is_ok() && is_route {
             &rewritten.standard
         } else {
             &rewritten.java
@@ -228,7 +233,7 @@ fn the_bodies_inside_recorded_frames_do_the_same() {
                     not_typed.insert((code, direction.to_owned()));
                 }
             }
-            "zlib" if code == 103 => {
+            "zlib" if code == i64::from(request::REGISTER_BROKER) => {
                 compressed += 1;
                 check_compressed(file, body);
             }
@@ -275,7 +280,7 @@ fn parts(mut plain: &[u8]) -> (Vec<u8>, BTreeSet<Vec<u8>>, Vec<u8>) {
 }
 
 fn check_compressed(name: &str, bytes: &[u8]) -> RegisterBrokerBody {
-    let body = RegisterBrokerBody::from_registration(bytes, true, 409)
+    let body = RegisterBrokerBody::from_registration(bytes, true, V4_9_8)
         .unwrap_or_else(|e| panic!("{name}: {e}"));
     let again = inflate(&body.to_compressed());
     assert_eq!(parts(&again), parts(&inflate(bytes)), "{name}");

@@ -33,6 +33,7 @@ macro_rules! typed {
     };
 }
 
+// A request's row is `request code => header`. A response's row is `request code: response codes => header`.
 typed! {
     requests {
         10 => SendMessageRequest,
@@ -182,11 +183,22 @@ const OF_GATEWAYS: &[i32] = &[31062, 31063];
 /// Requests that nobody serves.
 const UNSERVED: &[i32] = &[13, 22, 23, 27, 209, 210, 211, 212, 213, 214];
 
-/// Fields of other layers.
-const LOOSE: &[&str] = &[ACCESS_KEY, SIGNATURE, SECURITY_TOKEN, REQUEST_TYPE];
+const FIELDS_OF_OTHER_LAYERS: &[&str] = &[ACCESS_KEY, SIGNATURE, SECURITY_TOKEN, REQUEST_TYPE];
+
+const SENDS: &[i32] = &[
+    request::SEND_MESSAGE,
+    request::SEND_MESSAGE_V2,
+    request::SEND_BATCH_MESSAGE,
+    request::SEND_REPLY_MESSAGE,
+    request::SEND_REPLY_MESSAGE_V2,
+];
 
 /// Frames sent on purpose without the fields their code demands.
-const BROKEN_ON_PURPOSE: &[i32] = &[11, 30, 105];
+const BROKEN_ON_PURPOSE: &[i32] = &[
+    request::PULL_MESSAGE,
+    request::GET_MAX_OFFSET,
+    request::GET_ROUTEINFO_BY_TOPIC,
+];
 
 fn fields<'a>(header: &impl Header<'a>) -> ExtFields {
     let mut ext = ExtFields::new();
@@ -196,7 +208,7 @@ fn fields<'a>(header: &impl Header<'a>) -> ExtFields {
 
 fn set(ext: &ExtFields) -> BTreeSet<(&str, &str)> {
     ext.iter()
-        .filter(|(key, _)| !LOOSE.contains(key))
+        .filter(|(key, _)| !FIELDS_OF_OTHER_LAYERS.contains(key))
         .filter_map(|(key, _)| Some((key, ext.get(key)?)))
         .collect()
 }
@@ -217,7 +229,7 @@ fn a_typed_header_reads_and_writes_all_fields_of_its_frames() {
             Some(Ok(ext)) if !command.ext.is_empty() => {
                 let expected = set(&command.ext);
                 let mut written = set(&ext);
-                // Boolean and number defaults are always written, by releases that know them.
+                // We always write boolean and number defaults, but a sender that does not know the field has none.
                 let new_default = |(key, value): &(&str, &str)| {
                     matches!(*value, "false" | "0") && command.ext.get(key).is_none()
                 };
@@ -275,10 +287,7 @@ fn the_v2_names_carry_the_same_header() {
     for golden in golden_frames() {
         let command = golden.command();
         let code = golden.request_code();
-        if command.is_response()
-            || command.ext.is_empty()
-            || ![10, 310, 320, 324, 325].contains(&code)
-        {
+        if command.is_response() || command.ext.is_empty() || !SENDS.contains(&code) {
             continue;
         }
         let header = SendMessageRequest::decode_for(code, &command.ext).expect("golden header");

@@ -5,10 +5,11 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use minimq_protocol::batch::{self, BatchRecord};
+use minimq_protocol::code::request;
 use minimq_protocol::hash::{JavaHash, index_key_hash, java_string_hash, tags_code};
 use minimq_protocol::message::{
-    Damage, MAGIC_BLANK, MAGIC_V1, MAGIC_V2, MessageError, MessageView, RecordFields, Verdict,
-    VerifyBody, check, patch, split_records,
+    BORN_HOST_AT, Damage, MAGIC_BLANK, MAGIC_V1, MAGIC_V2, MessageError, MessageView, RecordFields,
+    Verdict, VerifyBody, check, patch, split_records,
 };
 use minimq_protocol::message_id::{MAX_ID_LEN, OffsetId};
 use minimq_protocol::properties::{Properties, PropertiesBuf, Soundness};
@@ -59,11 +60,12 @@ fn tags_code_is_the_hash_of_the_whole_value() {
 fn index_key_hash_is_the_broker_s() {
     for row in rows("index-key-hash") {
         let hash = match string(&row[0]).as_str() {
-            // The key text is in the third column, made of no topic.
+            // Such a row has no topic. Its third column is the whole text to hash.
             "(raw)" => JavaHash::default().update(&string(&row[2])).index_hash(),
             topic => index_key_hash(topic, &string(&row[1])),
         };
         assert_eq!(hash, number::<i32>(&row[3]), "{row:?}");
+        // The slots in index files of two sizes.
         assert_eq!(hash % 5_000_000, number::<i32>(&row[4]), "{row:?}");
         assert_eq!(hash % 100, number::<i32>(&row[5]), "{row:?}");
     }
@@ -296,6 +298,7 @@ fn every_recorded_record_re_encodes_byte_for_byte() {
             entry["requestCode"].as_i64().unwrap(),
             entry["direction"].as_str().unwrap(),
         );
+        // The answers to a pull, a query and a view by id; a transaction check, and a direct consumption.
         let carries_records =
             matches!(exchange, (11 | 12 | 33, "response") | (39 | 309, "request"));
         if !carries_records || entry["bodyLength"] == 0 {
@@ -330,7 +333,7 @@ fn every_recorded_record_re_encodes_byte_for_byte() {
 fn every_recorded_batch_re_encodes_byte_for_byte() {
     let mut batches = 0;
     for entry in frame_index() {
-        if entry["requestCode"] != 320 || entry["direction"] != "request" {
+        if entry["requestCode"] != request::SEND_BATCH_MESSAGE || entry["direction"] != "request" {
             continue;
         }
         let body = frame_body(&entry);
@@ -343,6 +346,13 @@ fn every_recorded_batch_re_encodes_byte_for_byte() {
     }
     assert!(batches >= 2, "only {batches} batches found");
 }
+
+/// Positions in the record of [`sample`]. Its body and its topic have two bytes each, and the topic's length has one.
+const BORN_PORT_AT: usize = BORN_HOST_AT + 4;
+const BODY_AT: usize = 88;
+const TOPIC_LEN_AT: usize = BODY_AT + 2;
+const TOPIC_AT: usize = TOPIC_LEN_AT + 1;
+const PROPERTIES_LEN_AT: usize = TOPIC_AT + 2;
 
 fn sample<'a>(properties: &'a [u8], appended_properties: &'a [u8]) -> RecordFields<'a> {
     RecordFields {
@@ -424,6 +434,7 @@ fn ipv6_hosts_take_twenty_bytes_each_and_independently() {
                 ..sample(b"k\x01v", b"")
             };
             let mut record = fields.encode().unwrap().to_vec();
+            // `len` leaves out the body, the topic and the properties.
             assert_eq!(record.len(), len + 2 + 2 + 3);
             let view = MessageView::parse(Bytes::from(record.clone())).unwrap();
             assert_eq!(
@@ -452,10 +463,10 @@ fn a_topic_of_200_bytes_is_read_from_a_version_2_record() {
     let v1 = sample(b"k\x01v", b"").encode().unwrap();
     let topic = "t".repeat(200);
     // Everything up to the body, then a topic length of two bytes.
-    let mut v2 = v1[..90].to_vec();
+    let mut v2 = v1[..TOPIC_LEN_AT].to_vec();
     v2.extend_from_slice(&200_i16.to_be_bytes());
     v2.extend_from_slice(topic.as_bytes());
-    v2.extend_from_slice(&v1[93..]);
+    v2.extend_from_slice(&v1[PROPERTIES_LEN_AT..]);
     let size = i32::try_from(v2.len()).unwrap();
     v2[..4].copy_from_slice(&size.to_be_bytes());
     v2[4..8].copy_from_slice(&MAGIC_V2.to_be_bytes());
@@ -468,6 +479,7 @@ fn a_topic_of_200_bytes_is_read_from_a_version_2_record() {
 
 #[test]
 fn a_topic_or_properties_too_long_are_refused_and_nothing_is_written() {
+    // The lengths are signed: a topic has at most 127 bytes, and properties at most 32,767.
     let (topic, long) = ("t".repeat(128), vec![b'x'; 32_768]);
     let mut out = vec![0xEE; 100_000];
     assert!(
@@ -485,6 +497,7 @@ fn a_topic_or_properties_too_long_are_refused_and_nothing_is_written() {
             .encode_into(&mut out)
             .is_err()
     );
+    // The buffer is too small for the record.
     assert!(sample(b"k\x01v", b"").encode_into(&mut out[..94]).is_err());
     assert!(out.iter().all(|byte| *byte == 0xEE));
     assert!(sample(&long[..32_767], b"").encode_into(&mut out).is_ok());
@@ -515,7 +528,7 @@ fn damage_is_told_from_what_is_no_record() {
         record
     };
 
-    let flipped = changed(88, b'H');
+    let flipped = changed(BODY_AT, b'H');
     assert!(matches!(
         check(&flipped, VerifyBody::Crc),
         Verdict::Damaged { size, record: Some(_), damage: Damage::BodyCrc { .. } } if size == good.len()
@@ -547,14 +560,14 @@ fn damage_is_told_from_what_is_no_record() {
         }
     ));
     assert!(matches!(
-        check(&changed(92, 0), VerifyBody::Crc),
+        check(&changed(TOPIC_AT + 1, 0), VerifyBody::Crc),
         Verdict::Damaged {
             damage: Damage::TopicZeroByte,
             ..
         }
     ));
     assert!(matches!(
-        check(&changed(52, 1), VerifyBody::Crc),
+        check(&changed(BORN_PORT_AT, 1), VerifyBody::Crc),
         Verdict::Damaged {
             record: None,
             damage: Damage::Field(MessageError::Port { .. }),
@@ -562,8 +575,8 @@ fn damage_is_told_from_what_is_no_record() {
         }
     ));
 
-    // A length that is off by one: the record's own size is still told.
-    let Verdict::NotARecord(error) = check(&changed(87, 3), VerifyBody::Crc) else {
+    // The body's length is 3 instead of 2. The error still has the record's own size.
+    let Verdict::NotARecord(error) = check(&changed(BODY_AT - 1, 3), VerifyBody::Crc) else {
         panic!("accepted")
     };
     assert_eq!(error.size(), Some(good.len()));
@@ -593,7 +606,7 @@ fn damage_is_told_from_what_is_no_record() {
 fn a_bad_record_does_not_hide_those_after_it() {
     let good = sample(b"TAGS\x01A", b"").encode().unwrap().to_vec();
     let mut bad_port = good.clone();
-    bad_port[52] = 1;
+    bad_port[BORN_PORT_AT] = 1;
     let mut all = good.clone();
     all.extend_from_slice(&bad_port);
     all.extend_from_slice(&good);
@@ -613,7 +626,11 @@ fn message_flags_are_read_and_changed_as_java_does() {
             number::<i32>(&row[1]),
             "{row:?}"
         );
-        for (cell, transaction) in [(2, 4), (3, 8), (4, 12)] {
+        for (cell, transaction) in [
+            (2, sys_flag::message::TRANSACTION_PREPARED),
+            (3, sys_flag::message::TRANSACTION_COMMIT),
+            (4, sys_flag::message::TRANSACTION_ROLLBACK),
+        ] {
             assert_eq!(
                 sys_flag::message::with_transaction(flag, transaction),
                 number::<i32>(&row[cell]),

@@ -1,12 +1,13 @@
 //! Broker registrations: plain, compressed, of old versions, and broken ones.
 
 use minimq_protocol::body::*;
+use minimq_protocol::version::{V3_0_11, V4_9_8, V5_0_0};
 use proptest::prelude::*;
 
 #[test]
 fn registrations_are_read_by_version_and_compression() {
     let topics = br#"{"dataVersion":{"counter":7,"timestamp":9},"topicConfigTable":{"T1":{"topicName":"T1"}}}"#;
-    let old = RegisterBrokerBody::from_registration(topics, true, 36).unwrap();
+    let old = RegisterBrokerBody::from_registration(topics, true, V3_0_11 - 1).unwrap();
     assert_eq!(old.filter_server_list, None);
     assert_eq!(
         old.topic_config_serialize_wrapper.topic_config_table["T1"],
@@ -19,14 +20,14 @@ fn registrations_are_read_by_version_and_compression() {
         b"}",
     ]
     .concat();
-    let new = RegisterBrokerBody::from_registration(&new, false, 37).unwrap();
+    let new = RegisterBrokerBody::from_registration(&new, false, V3_0_11).unwrap();
     assert_eq!(new.filter_server_list, Some(Vec::new()));
     assert_eq!(
         new.topic_config_serialize_wrapper,
         old.topic_config_serialize_wrapper
     );
 
-    let none = RegisterBrokerBody::from_registration(b"", true, 409).unwrap();
+    let none = RegisterBrokerBody::from_registration(b"", true, V4_9_8).unwrap();
     assert_eq!(
         (none.filter_server_list, none.topic_config_serialize_wrapper),
         (Some(vec![]), Default::default())
@@ -55,7 +56,7 @@ fn the_compressed_registration_of_the_test_vectors_is_read_and_written() {
         "000000277b22636f756e746572223a372c2274696d657374616d70223a313730303030303030303030307d000000010000001354312034203420362053494e474c455f544147000000025b5d",
     );
     assert_eq!(crc32fast::hash(&compressed) & 0x7fff_ffff, 1_395_831_088);
-    let body = RegisterBrokerBody::from_registration(&compressed, true, 409).unwrap();
+    let body = RegisterBrokerBody::from_registration(&compressed, true, V4_9_8).unwrap();
     let topic = TopicConfig {
         read_queue_nums: 4,
         write_queue_nums: 4,
@@ -79,6 +80,8 @@ fn deflate(plain: &[u8]) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
+/// A compressed registration holds a block with the data version, the number of topics, a block for each topic, and a
+/// block with the filter servers.
 fn block(text: &str) -> Vec<u8> {
     [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat()
 }
@@ -99,7 +102,7 @@ fn compressed_registrations_with_more_parts_and_trailing_data_are_read() {
         trailing,
     ]
     .concat();
-    let body = RegisterBrokerBody::from_registration(&deflate(&plain), true, 413).unwrap();
+    let body = RegisterBrokerBody::from_registration(&deflate(&plain), true, V5_0_0).unwrap();
     assert_eq!(
         body.filter_server_list,
         Some(vec!["10.0.0.1:4000".to_owned()])
@@ -112,7 +115,7 @@ fn compressed_registrations_with_more_parts_and_trailing_data_are_read() {
     assert_eq!(topic.topic_filter_type, TopicFilterType::MultiTag);
 
     let broken_list = [version, 0u32.to_be_bytes().to_vec(), block("[oh")].concat();
-    let body = RegisterBrokerBody::from_registration(&deflate(&broken_list), true, 409).unwrap();
+    let body = RegisterBrokerBody::from_registration(&deflate(&broken_list), true, V4_9_8).unwrap();
     assert_eq!(body.filter_server_list, Some(Vec::new()));
 }
 
@@ -183,7 +186,7 @@ fn a_hundred_thousand_topics_are_within_the_limits() {
         topic_config_serialize_wrapper: wrapper,
         ..RegisterBrokerBody::default()
     };
-    let read = RegisterBrokerBody::from_registration(&body.to_compressed(), true, 409).unwrap();
+    let read = RegisterBrokerBody::from_registration(&body.to_compressed(), true, V4_9_8).unwrap();
     assert_eq!(read, body);
     assert_eq!(
         RegisterBrokerBody::from_json(&body.to_wire()).unwrap(),
@@ -194,7 +197,7 @@ fn a_hundred_thousand_topics_are_within_the_limits() {
 proptest! {
     #[test]
     fn any_bytes_are_read_or_refused_as_a_registration(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-        let _ = RegisterBrokerBody::from_registration(&bytes, true, 409);
-        let _ = RegisterBrokerBody::from_registration(&deflate(&bytes), true, 409);
+        let _ = RegisterBrokerBody::from_registration(&bytes, true, V4_9_8);
+        let _ = RegisterBrokerBody::from_registration(&deflate(&bytes), true, V4_9_8);
     }
 }

@@ -102,7 +102,7 @@ proptest! {
         let mut out = BytesMut::from(&b"earlier"[..]);
         command.encode_head(&mut out);
         out.extend_from_slice(&command.body);
-        prop_assert_eq!(&out[7..], &command.to_frame()[..]);
+        prop_assert_eq!(&out[b"earlier".len()..], &command.to_frame()[..]);
     }
 
     #[test]
@@ -132,6 +132,7 @@ proptest! {
         damage in vec((any::<prop::sample::Index>(), any::<u8>()), 1..8),
     ) {
         let mut frame = command.to_frame().to_vec();
+        // The length field and the header word stay intact, so that the damage reaches the header's parser.
         let start = 8.min(frame.len() - 1);
         for (index, byte) in damage {
             let at = start + index.index(frame.len() - start);

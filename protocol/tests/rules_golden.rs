@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use jiff::tz::TimeZone;
 use minimq_protocol::acl_signature::{self, SigningKey};
+use minimq_protocol::code::request;
 use minimq_protocol::compression::{CompressionError, CompressionType};
 use minimq_protocol::delay_level::{self, DelayLevels};
 use minimq_protocol::message::split_records;
@@ -34,11 +35,12 @@ fn names_are_refused_with_the_original_s_words() {
     const MORE: &str =
         "\nFor more information, please visit the url, http://rocketmq.apache.org/docs/faq/";
     for row in rows("name-validation") {
-        // Java tells an absent name from an empty one only by failing where the latter does not.
+        // A null name is checked as an empty one, and is left out of the checks for system names.
         let absent = optional(&row[0]).is_none();
         let text = optional(&row[0]).unwrap_or_default();
         let told = |result: Result<(), String>| result.err().unwrap_or_else(|| "ok".to_owned());
 
+        // In the table, a response code (1 or -1) stands before some messages.
         let server = name::validate_topic(&text).map_err(|error| format!("1 {error}"));
         assert_eq!(told(server), string(&row[1]), "{row:?}");
 
@@ -92,6 +94,7 @@ fn a_topic_of_127_characters_is_the_longest() {
             "{blank:?}"
         );
     }
+    // To Java, a no-break space is not white space.
     assert_eq!(
         name::validate_topic("\u{A0}"),
         Err(name::TopicNameError::IllegalCharacters)
@@ -165,6 +168,7 @@ fn tag_expressions_are_read_as_java_reads_them() {
 
 #[test]
 fn tags_of_one_hash_pass_the_broker_and_not_the_consumer() {
+    // "AaAa" and "BBBB" have the same Java hash code. The broker compares only hash codes, and the consumer the tags.
     let expression = TagExpression::parse(Some("AaAa || TagB")).unwrap();
     let code = minimq_protocol::hash::tags_code;
     for (tag, broker, consumer) in [
@@ -248,6 +252,7 @@ fn unique_keys_carry_address_process_time_and_count() {
         0x18B4_AAC2,
         zone.clone(),
     );
+    // A key is the address, the low 16 bits of the process id, the salt, the ms since the month began, and a counter.
     let (first, second) = (keys.next(now), keys.next(now));
     assert_eq!(
         first,
@@ -363,6 +368,7 @@ fn bodies_compressed_by_java_inflate_and_ours_do_too() {
 fn recorded_zlib_bodies_inflate() {
     let mut inflated = 0;
     for entry in frame_index() {
+        // The two forms of a send. The second has one-letter field names.
         let sys_flag = match entry["requestCode"].as_i64() {
             Some(10) => &entry["extFields"]["sysFlag"],
             Some(310) => &entry["extFields"]["f"],
@@ -380,7 +386,7 @@ fn recorded_zlib_bodies_inflate() {
             );
             inflated += 1;
         }
-        if entry["requestCode"] == 11
+        if entry["requestCode"] == request::PULL_MESSAGE
             && entry["direction"] == "response"
             && entry["bodyLength"] != 0
         {

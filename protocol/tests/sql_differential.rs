@@ -1,11 +1,12 @@
-//! Random selectors evaluate as a slow, obvious evaluator that follows the
-//! three-valued logic of RocketMQ 4.9.8 table by table; and random text never panics.
+//! Random selectors give the same results as a slow, obvious evaluator of the three-valued logic of RocketMQ 4.9.8.
+//! Random text never causes a panic.
 
 use std::collections::BTreeMap;
 
 use minimq_protocol::internal::sql::{MAX_DEPTH, Selector, SelectorError};
 use proptest::prelude::*;
 
+/// The value of an expression.
 #[derive(Debug, Clone, PartialEq)]
 enum V {
     Null,
@@ -16,18 +17,23 @@ enum V {
     Double(f64),
 }
 
+/// An expression.
 #[derive(Debug, Clone)]
 enum E {
     Name(&'static str),
     Int(i32),
     Long(i64),
+    /// This number plus 0.5.
     Double(u32),
     Text(&'static str),
     Bool(bool),
+    /// `=` if the flag is true, else `<>`.
     Equal(Box<E>, Box<E>, bool),
-    Less(Box<E>, Box<E>, &'static str),
+    Compare(Box<E>, Box<E>, &'static str),
+    /// The flag, here and in `In`, adds `NOT`.
     Between(Box<E>, i32, i32, bool),
     In(&'static str, Vec<&'static str>, bool),
+    /// `IS NULL` if the flag is true, else `IS NOT NULL`.
     IsNull(Box<E>, bool),
     Not(Box<E>),
     Negate(Box<E>),
@@ -53,7 +59,7 @@ fn render(e: &E) -> String {
             if *same { "=" } else { "<>" },
             render(r)
         ),
-        E::Less(l, r, op) => format!("({} {op} {})", render(l), render(r)),
+        E::Compare(l, r, op) => format!("({} {op} {})", render(l), render(r)),
         E::Between(x, low, high, negated) => {
             format!(
                 "({} {}BETWEEN {low} AND {high})",
@@ -79,6 +85,7 @@ fn render(e: &E) -> String {
 
 type Props = BTreeMap<&'static str, &'static str>;
 
+/// `None` is SQL's unknown, and `Err` a failed evaluation. A bare property is false if it is present.
 fn truth(e: &E, p: &Props) -> Result<Option<bool>, ()> {
     if let E::Name(name) = e {
         return Ok(p.get(name).map(|_| false));
@@ -143,7 +150,7 @@ fn run(e: &E, p: &Props) -> Result<V, ()> {
             };
             from_truth(equal.map(|b| b == *same))
         }
-        E::Less(l, r, op) => {
+        E::Compare(l, r, op) => {
             let (l, r) = (run(l, p)?, run(r, p)?);
             if l == V::Null || r == V::Null {
                 return Ok(V::Null);
@@ -157,7 +164,7 @@ fn run(e: &E, p: &Props) -> Result<V, ()> {
             })
         }
         E::Between(x, low, high, negated) => {
-            let half = |n: &i32, op| Box::new(E::Less(x.clone(), Box::new(E::Int(*n)), op));
+            let half = |n: &i32, op| Box::new(E::Compare(x.clone(), Box::new(E::Int(*n)), op));
             let both = if *negated {
                 E::Or(half(low, "<"), half(high, ">"))
             } else {
@@ -227,7 +234,7 @@ fn condition() -> impl Strategy<Value = E> {
             operand(),
             prop::sample::select(&["<", "<=", ">", ">="][..])
         )
-            .prop_map(|(l, r, op)| E::Less(l.into(), r.into(), op)),
+            .prop_map(|(l, r, op)| E::Compare(l.into(), r.into(), op)),
         (operand(), -5..5i32, 5..10i32, any::<bool>()).prop_map(|(x, l, h, n)| E::Between(
             x.into(),
             l,

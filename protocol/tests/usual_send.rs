@@ -20,6 +20,7 @@ const JAVA: &str = concat!(
 
 fn frame_of(header: &[u8]) -> Bytes {
     let len = header.len() as u32;
+    // The length field also counts the header word and the body.
     let words = [len + 8, len].map(u32::to_be_bytes);
     [words.as_flattened(), header, b"body"].concat().into()
 }
@@ -88,6 +89,7 @@ fn other_forms_are_left_to_the_general_parser() {
         assert!(!is_usual(&frame_of(header.as_bytes())), "{header}");
     }
     let mut binary = frame_of(JAVA.as_bytes()).to_vec();
+    // The first byte of the header word names the encoding.
     binary[4] = SerializeType::Rocketmq.byte();
     assert!(!is_usual(&binary.into()));
 }

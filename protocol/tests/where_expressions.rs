@@ -90,6 +90,7 @@ fn paths_and_properties_are_compared_by_their_types() {
 
 #[test]
 fn no_number_is_rounded() {
+    // The numbers within one string are equal.
     let rising = [
         "-1e400",
         "-9223372036854775809",
@@ -410,12 +411,13 @@ fn patterns_and_wildcards_take_linear_time_up_to_a_limit() {
         Ok(false)
     );
     let body = format!("\"{}\"", "a".repeat(1_000_000));
+    // Each `LIKE` reads a million bytes, and `MAX_STEPS` allows 200 million for one message.
     let passes = |count| keeps(&vec!["$ LIKE 'b'"; count].join(" OR "), &body);
     assert_eq!(passes(200), Ok(false));
     assert_eq!(passes(201), Err(UnreadableBody::TooManySteps));
 }
 
-/// The mismatches in two carts, and the absences.
+/// Evaluates `text` on [`CART`] twice. Returns the mismatches, and the hints about references that were never found.
 fn hints(text: &str) -> (MismatchReport, Vec<String>) {
     let expression = WhereExpression::parse(text).unwrap();
     let mut tally = MismatchCounter::default();
@@ -504,6 +506,7 @@ fn optional_names_and_mixed_lists_are_no_mismatches() {
     }
     let (missing, present) = (hints("coupon = 'A'").0, hints("price > 1").0);
     let mut sum = MismatchReport::default();
+    // The rows add up. Once any batch has had the property, its absence is no mismatch any more.
     for (batch, kinds) in [(&missing, 1), (&missing, 1), (&present, 0), (&missing, 0)] {
         sum.add(batch);
         assert_eq!(sum.kinds.len(), kinds);

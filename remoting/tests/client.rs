@@ -262,7 +262,7 @@ async fn closing_fails_all_waiting_calls_at_once() {
     let addr = server.local_addr().to_string();
     let client = Client::new(ClientConfig::default()).unwrap();
     let connection = client.connect(&addr).await.unwrap();
-    for close in [true, false] {
+    for client_closes in [true, false] {
         let calls: Vec<_> = (0..5)
             .map(|_| client.connection(&addr).unwrap_or(connection.clone()))
             .map(|connection| {
@@ -273,7 +273,7 @@ async fn closing_fails_all_waiting_calls_at_once() {
             .collect();
         until_async("all are held", async || probe.held.lock().len() == 5).await;
         probe.held.lock().clear_without_answer();
-        if close {
+        if client_closes {
             client.close(&addr);
         } else {
             server
@@ -290,7 +290,7 @@ async fn closing_fails_all_waiting_calls_at_once() {
                 "{outcome:?}"
             );
         }
-        if close {
+        if client_closes {
             client.connect(&addr).await.unwrap();
         }
     }
@@ -542,6 +542,7 @@ async fn requests_of_the_server_are_handed_to_the_client() {
         ["opened", "the client was closed"]
     );
 
+    // A client without a handler refuses the server's requests.
     let client = Client::new(ClientConfig::default()).unwrap();
     client
         .call(&server.local_addr().to_string(), echo("x"), TIMEOUT)
@@ -554,7 +555,7 @@ async fn requests_of_the_server_are_handed_to_the_client() {
             .await
             .unwrap()
             .code,
-        3
+        response::REQUEST_CODE_NOT_SUPPORTED
     );
 }
 

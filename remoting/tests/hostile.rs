@@ -13,8 +13,8 @@ use tokio::net::TcpStream;
 
 use crate::common::*;
 
-/// Anonymous memory of this process in KiB.
-fn rss_anon() -> usize {
+/// Anonymous memory of this process.
+fn rss_anon_kib() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status
         .lines()
@@ -48,10 +48,11 @@ fn affordable(wanted: usize) -> usize {
     affordable
 }
 
+/// A well-behaved peer, and the opaque of its last request.
 struct Honest(Raw, i32);
 
 impl Honest {
-    async fn is_served(&mut self) {
+    async fn assert_served(&mut self) {
         self.1 += 1;
         let request = request(ECHO, self.1, b"honest");
         let call = self.0.call(&request);
@@ -80,7 +81,7 @@ async fn hostile_peers_use_few_resources_and_others_are_served() {
         .store(true, std::sync::atomic::Ordering::Relaxed);
     let addr = server.local_addr();
     let mut honest = Honest(Raw::connect(addr).await, 0);
-    honest.is_served().await;
+    honest.assert_served().await;
 
     garbage(addr, &mut honest).await;
     damaged(addr, &mut honest).await;
@@ -97,7 +98,7 @@ async fn hostile_peers_use_few_resources_and_others_are_served() {
 
     let files = open_files();
     let count = affordable(5_000);
-    let before = rss_anon();
+    let before = rss_anon_kib();
     idle(addr, &mut honest, count, before).await;
     // Otherwise their memory would be counted for the partly received frames.
     until_async("the idle ones are gone", async || {
@@ -107,23 +108,30 @@ async fn hostile_peers_use_few_resources_and_others_are_served() {
     begun(addr, &mut honest, count, &server, before).await;
     until_async("all are gone", async || server.connection_count() == 1).await;
     until_async("no socket is left over", async || open_files() <= files).await;
-    honest.is_served().await;
+    honest.assert_served().await;
 }
 
 async fn garbage(addr: SocketAddr, honest: &mut Honest) {
     let broken_json = [&[0, 0, 0, 13, 0, 0, 0, 9][..], b"{not json"].concat();
     let mut unknown_type = Command::request(105).to_frame().to_vec();
+    // The first byte of the header word names the encoding.
     unknown_type[4] = 7;
+    // A frame begins with its length field and its header word, of 4 bytes each.
     let all: [&[u8]; 10] = [
         b"GET / HTTP/1.1\r\nHost: example.org\r\n\r\n",
         &(-1_i32).to_be_bytes(),
         &[0, 0, 0, 0],
+        // A header of 1,000 bytes in a frame of 20.
         &[0, 0, 0, 20, 0, 0, 3, 232],
         &broken_json,
         &unknown_type,
+        // No room for the header word.
         &[0, 0, 0, 2, 0, 0],
+        // No room for the header.
         &[0, 0, 0, 4, 0, 0, 0, 5],
+        // An empty JSON header.
         &[0, 0, 0, 4, 0, 0, 0, 0],
+        // A binary header whose remark claims `i32::MAX` bytes.
         &[
             0, 0, 0, 25, 1, 0, 0, 21, 0, 105, 0, 1, 153, 0, 0, 0, 1, 0, 0, 0, 0, 127, 255, 255,
             255, 0, 0, 0, 0,
@@ -136,12 +144,12 @@ async fn garbage(addr: SocketAddr, honest: &mut Honest) {
             raw.write(bytes).await;
             assert_eq!(raw.rest().await, 0, "closed without an answer: {bytes:?}");
         }
-        honest.is_served().await;
+        honest.assert_served().await;
         if round == 50 {
-            before = rss_anon();
+            before = rss_anon_kib();
         }
     }
-    let after = rss_anon();
+    let after = rss_anon_kib();
     assert!(
         after < before + 4096,
         "garbage: {before} KiB before, {after} KiB after"
@@ -176,14 +184,15 @@ async fn damaged(addr: SocketAddr, honest: &mut Honest) {
         let _ = raw.stream.write_all(&bytes).await;
         let _ = raw.stream.shutdown().await;
         raw.rest().await;
-        honest.is_served().await;
+        honest.assert_served().await;
     }
 }
 
 /// An announced frame length allocates no memory, whether it is allowed or not.
 async fn oversize(addr: SocketAddr, honest: &mut Honest) {
-    let before = rss_anon();
-    for length in [16_777_213_i32, i32::MAX, i32::MIN] {
+    let before = rss_anon_kib();
+    let one_byte_too_long = 16_777_213_i32;
+    for length in [one_byte_too_long, i32::MAX, i32::MIN] {
         let mut raw = Raw::connect(addr).await;
         raw.write(&length.to_be_bytes()).await;
         // What is sent behind it is not read.
@@ -193,11 +202,12 @@ async fn oversize(addr: SocketAddr, honest: &mut Honest) {
     let mut announced = Vec::new();
     for _ in 0..200 {
         let mut raw = Raw::connect(addr).await;
+        // The start of the largest frame that is allowed.
         raw.write(&[0, 0xff, 0xff, 0xfc, 0, 0, 0, 2]).await;
         announced.push(raw);
     }
-    honest.is_served().await;
-    let after = rss_anon();
+    honest.assert_served().await;
+    let after = rss_anon_kib();
     assert!(
         after < before + (8 << 10),
         "oversize: {before} KiB before, {after} KiB after"
@@ -206,7 +216,7 @@ async fn oversize(addr: SocketAddr, honest: &mut Honest) {
 
 /// A peer requests gigabytes and reads none of them.
 async fn never_reading(addr: SocketAddr, honest: &mut Honest, probe: &Probe) {
-    let before = rss_anon();
+    let before = rss_anon_kib();
     let mut raw = Raw::connect(addr).await;
     let mut asks = BytesMut::new();
     for opaque in 0..4000 {
@@ -214,9 +224,9 @@ async fn never_reading(addr: SocketAddr, honest: &mut Honest, probe: &Probe) {
     }
     let _ = tokio::time::timeout(Duration::from_secs(1), raw.stream.write_all(&asks)).await;
     for _ in 0..50 {
-        honest.is_served().await;
+        honest.assert_served().await;
     }
-    let after = rss_anon();
+    let after = rss_anon_kib();
     assert!(
         after < before + (16 << 10),
         "a reader that never reads: {before} KiB before, {after} KiB after"
@@ -239,10 +249,10 @@ async fn idle(addr: SocketAddr, honest: &mut Honest, count: usize, before: usize
         raw.call(&request(ECHO, opaque, b"once")).await;
         idle.push(raw.stream);
         if opaque % 500 == 0 {
-            honest.is_served().await;
+            honest.assert_served().await;
         }
     }
-    let used = rss_anon().saturating_sub(before);
+    let used = rss_anon_kib().saturating_sub(before);
     // Both ends are in this process: the client's end of each is a bare tokio socket.
     eprintln!(
         "{count} idle connections: {used} KiB RssAnon, {} bytes each with the client's end",
@@ -279,8 +289,8 @@ async fn begun(
             > count
     };
     until_async("all have begun", came).await;
-    honest.is_served().await;
-    let used = rss_anon().saturating_sub(before);
+    honest.assert_served().await;
+    let used = rss_anon_kib().saturating_sub(before);
     eprintln!("{count} begun frames: {used} KiB RssAnon");
     assert!(
         used * 1024 / count < 6000,

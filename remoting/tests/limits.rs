@@ -114,8 +114,10 @@ async fn answers_that_exceed_the_outbox_are_replaced_by_busy() {
             assert!(answer.remark().contains("4194304"), "{}", answer.remark());
         }
     }
+    let served = codes[response::SUCCESS as usize];
+    let busy = codes[response::SYSTEM_BUSY as usize];
     assert!(
-        codes[0] >= 3 && codes[2] >= 10 && codes[0] + codes[2] == 40,
+        served >= 3 && busy >= 10 && served + busy == 40,
         "{codes:?}"
     );
     raw.call(&request(ECHO, 50, b"goes on")).await;
@@ -159,7 +161,7 @@ async fn requests_of_a_peer_that_does_not_read_answers_are_not_read() {
         "{} requests taken",
         probe.requests.lock().len()
     );
-    // Frames from elsewhere still find their place, and everything comes in the end.
+    // The server's own requests still fit into the outbox, and everything arrives once the peer reads.
     connection.oneway(Command::request(40)).unwrap();
     let (mut answers, mut notices) = (0, 0);
     while answers < 400 || notices < 1 {
@@ -293,11 +295,11 @@ async fn a_frame_that_is_never_finished_ends_its_connection() {
     };
     let (probe, server) = serve(limits);
     let mut raw = Raw::connect(server.local_addr()).await;
-    let mut rest = Raw::connect(server.local_addr()).await;
-    rest.call(&request(ECHO, 1, b"no frame begun")).await;
+    let mut other = Raw::connect(server.local_addr()).await;
+    other.call(&request(ECHO, 1, b"no frame begun")).await;
     let frame = request(ECHO, 1, b"never whole, but something comes all the time").to_frame();
     let mut bytes = frame[..frame.len() - 1].iter();
-    // A byte now and then is no excuse.
+    // The time limit is for the whole frame, so further bytes do not extend it.
     while let Some(byte) = bytes.next()
         && raw.stream.write_all(&[*byte]).await.is_ok()
         && probe.closed.lock().is_empty()
@@ -309,7 +311,7 @@ async fn a_frame_that_is_never_finished_ends_its_connection() {
         probe.closed.lock()[0].1,
         CloseReason::SlowFrame { .. }
     ));
-    rest.call(&request(ECHO, 2, b"no frame begun")).await;
+    other.call(&request(ECHO, 2, b"no frame begun")).await;
 }
 
 #[tokio::test]
@@ -372,7 +374,7 @@ async fn the_total_size_of_waiting_answers_is_limited() {
         let connection = probe.opened.lock()[index].clone();
         lazy.push((raw, connection));
     }
-    // Ten peers read nothing; each may have 64 MiB, all together 16.
+    // Ten peers read nothing. Each outbox may hold 64 MiB, but all together only 16.
     let body = Bytes::from(vec![1; 1 << 20]);
     let mut refused = None;
     for _ in 0..20 {
@@ -400,7 +402,7 @@ async fn the_total_size_of_waiting_answers_is_limited() {
         .map(|(_, connection)| connection.queued_bytes())
         .sum();
     assert!(queued <= (16 + 10) << 20, "{queued} bytes queued");
-    // One for which nothing waits is served as ever.
+    // A peer whose own outbox is empty is still served.
     let mut other = Raw::connect(server.local_addr()).await;
     for opaque in 0..10 {
         other.call(&request(LARGE, opaque, b"")).await;

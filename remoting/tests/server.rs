@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use minimq_protocol::SerializeType::{Json, Rocketmq};
+use minimq_protocol::frame::MAX_FRAME_LEN;
 use minimq_protocol::{Command, code::response};
 use minimq_remoting::{Answers, CloseReason, Connection, Limits, Server, ServerConfig, Service};
 use minimq_testkit::wait::until_async;
 
 use crate::common::*;
+
+const UNKNOWN_CODE: i32 = 9999;
 
 #[tokio::test]
 async fn each_answer_has_the_encoding_and_opaque_of_its_request() {
@@ -114,8 +117,8 @@ async fn a_body_of_four_mebibytes_passes_both_ways() {
 async fn the_largest_frame_is_answered() {
     let (_, server) = serve(Limits::default());
     let mut raw = Raw::connect(server.local_addr()).await;
-    let head = request(9999, 5, b"").to_frame().len();
-    let mut largest = Command::request(9999).with_body(vec![0; 16_777_216 - head]);
+    let head = request(UNKNOWN_CODE, 5, b"").to_frame().len();
+    let mut largest = Command::request(UNKNOWN_CODE).with_body(vec![0; MAX_FRAME_LEN - head]);
     largest.opaque = 5;
     let frame = largest.to_frame();
     assert_eq!(frame[..4], 16_777_212_u32.to_be_bytes());
@@ -128,11 +131,11 @@ async fn the_largest_frame_is_answered() {
 async fn an_unknown_code_is_answered_with_3_and_a_one_way_request_gets_no_answer() {
     let (probe, server) = serve(Limits::default());
     let mut raw = Raw::connect(server.local_addr()).await;
-    let answer = raw.call(&request(9999, 77, b"")).await;
+    let answer = raw.call(&request(UNKNOWN_CODE, 77, b"")).await;
     is_answer(&answer, response::REQUEST_CODE_NOT_SUPPORTED, Json);
     assert!(answer.remark().contains("9999"));
 
-    for code in [9999, ECHO, BATCH, FORGET, DEFER, HOLD] {
+    for code in [UNKNOWN_CODE, ECHO, BATCH, FORGET, DEFER, HOLD] {
         let mut oneway = request(code, 78, b"nothing");
         oneway.mark_oneway();
         raw.send(&oneway).await;
@@ -387,7 +390,8 @@ async fn shutting_down_waits_for_open_requests() {
     held.respond(answer);
     assert_eq!(busy.next().await.unwrap().body, "done");
     assert!(busy.next().await.is_none());
-    assert_eq!(shutdown.await.unwrap(), 0);
+    let closed_by_force = shutdown.await.unwrap();
+    assert_eq!(closed_by_force, 0);
     assert_eq!(probe.closed.lock().len(), 2);
     assert_eq!(server.connection_count(), 0);
 }
@@ -409,7 +413,8 @@ async fn shutting_down_ends_a_connection_as_soon_as_its_read_is_answered() {
     }
     probe.unblock.notify_one();
     assert_eq!(raw.next().await.unwrap().opaque, 1);
-    assert_eq!(shutdown.await.unwrap(), 0, "it was not cut off");
+    let closed_by_force = shutdown.await.unwrap();
+    assert_eq!(closed_by_force, 0, "it was not cut off");
 }
 
 #[tokio::test]
@@ -426,7 +431,8 @@ async fn shutting_down_waits_for_the_answers_of_the_peer_too() {
     tokio::task::yield_now().await;
     raw.send(&Command::response(asked.id(), 0)).await;
     assert_eq!(call.await.unwrap().code, 0);
-    assert_eq!(shutdown.await.unwrap(), 0);
+    let closed_by_force = shutdown.await.unwrap();
+    assert_eq!(closed_by_force, 0);
 }
 
 #[tokio::test]
@@ -441,7 +447,7 @@ async fn late_requests_do_not_prevent_earlier_answers() {
     let shutdown = tokio::spawn(async move { server.shutdown(Duration::from_secs(20)).await });
     let connection = probe.opened.lock()[0].clone();
     tokio::task::yield_now().await;
-    // Comes when the server reads no more requests; must not reset the connection under the answer.
+    // The server takes no more requests. Closing with these unread would reset the connection and lose the answer.
     raw.write(&request(ECHO, 2, b"too late").to_frame().repeat(100))
         .await;
     let held = probe.held.lock().pop().unwrap();
@@ -450,7 +456,8 @@ async fn late_requests_do_not_prevent_earlier_answers() {
     connection.closed().await;
     assert_eq!(raw.next().await.unwrap().body.len(), 100_000);
     assert!(raw.next().await.is_none());
-    assert_eq!(shutdown.await.unwrap(), 0);
+    let closed_by_force = shutdown.await.unwrap();
+    assert_eq!(closed_by_force, 0);
 }
 
 #[tokio::test]
@@ -472,7 +479,8 @@ async fn requests_after_the_last_answer_do_not_reset_the_connection() {
     }
     assert_eq!(probe.requests.lock().len(), 1);
     drop(raw);
-    assert_eq!(shutdown.await.unwrap(), 0);
+    let closed_by_force = shutdown.await.unwrap();
+    assert_eq!(closed_by_force, 0);
 }
 
 #[tokio::test]
@@ -500,7 +508,8 @@ async fn shutting_down_closes_connections_that_exceed_the_time_limit() {
         !probe.held.lock().is_empty()
     })
     .await;
-    assert_eq!(server.shutdown(Duration::from_millis(50)).await, 1);
+    let closed_by_force = server.shutdown(Duration::from_millis(50)).await;
+    assert_eq!(closed_by_force, 1);
     assert!(raw.next().await.is_none());
     // Answering afterwards does no harm.
     probe.held.lock().pop().unwrap().refuse(1, "too late");

@@ -228,6 +228,8 @@ async fn certificates_of_clients_are_asked_for_and_checked_as_configured() {
         trust_cert_path: Some(ours.trust()),
         ..theirs.client("client")
     };
+    // `client_auth` says whether a client must show a certificate, and `auth_client` whether the server verifies it.
+    // `admitted` is for a client without a certificate, with one of our authority, and with one of another.
     for (client_auth, auth_client, admitted) in [
         (ClientAuth::None, true, [true, true, true]),
         (ClientAuth::Optional, false, [true, true, true]),
@@ -397,7 +399,7 @@ async fn changed_files_are_read_again_and_broken_ones_are_not_used() {
 
     let cert_path = settings.cert_path.unwrap();
     std::fs::write(&cert_path, "half writ").unwrap();
-    // Longer than the server goes without looking.
+    // Long enough for the server to check its files again.
     let start = std::time::Instant::now();
     while start.elapsed() < Duration::from_millis(2500) {
         echoes(&client(before.trusting()), &server).await.unwrap();
@@ -426,6 +428,7 @@ async fn an_incomplete_handshake_times_out() {
     };
     let (probe, server) = serve(limits);
     let mut raw = Raw::connect(server.local_addr()).await;
+    // The first bytes of a TLS handshake record.
     raw.write(&[0x16, 3, 1]).await;
     assert_eq!(raw.rest().await, 0);
     until_async("it is forgotten", async || server.connection_count() == 0).await;
@@ -535,6 +538,8 @@ fn the_error_for_an_unreadable_file_names_a_command_that_converts_it() {
         .unwrap()
         .status
         .success();
+    // The certificate and key that are refused, how the command in the error begins, what the test appends to that
+    // command, and the certificate and key that work afterwards.
     for (wrong, begin, more, converted) in [
         (
             ["cert.der", "good.key"],
@@ -627,6 +632,7 @@ async fn bytes_arrive_whole_up_to_the_end_whatever_the_sizes_of_records_and_buff
         let (socket, _) = listener.accept().await.unwrap();
         let mut stream = acceptor.accept(socket, TIMEOUT).await.unwrap();
         let mut received = Vec::new();
+        // Sizes at and around multiples of the largest TLS record, 16 KiB.
         for size in [32_768, 32_769, 49_151, 300_000, 32_768, 7, 20_000]
             .into_iter()
             .cycle()

@@ -17,7 +17,7 @@ use crate::mqadmin::support::{Run, finish, tool};
 /// Servers advertise this address, and listen only on 127.0.0.1.
 const OUTSIDE: &str = "127.0.0.2";
 
-/// Keeps the messages whose bodies have an even length.
+/// Keeps the messages whose bodies have an even length. 8 is `BODY_LEN` of the filter ABI.
 const EVEN_LENGTH: &str = r#"(module
   (import "minimq" "number" (func $number (param i32 i32) (result i32)))
   (memory (export "memory") 1)

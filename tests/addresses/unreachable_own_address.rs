@@ -12,6 +12,7 @@ use crate::mqadmin::support::WAIT;
 #[test]
 fn catalog_cluster_file_slaves_and_console_need_no_advertised_address() {
     let (folder, base) = (tempfile::tempdir().unwrap(), ports::free(26));
+    // Above the base port are the console (1), the gateway (4), the brokers (10, 20) and their replication (11, 21).
     let _outside = [10, 11, 20, 21].map(|step| closed(base + step));
     std::fs::write(
         folder.path().join("cluster.yml"),

@@ -25,6 +25,7 @@ async fn a_route_that_leads_into_another_cluster_is_refused() {
     let taken = &clusters.0.brokers()[0];
     let port = taken.rsplit(':').next().unwrap();
     let own = &clusters.1.brokers()[0];
+    // The second cluster's broker now advertises the port on which the first cluster's broker listens.
     ok(
         second,
         &format!("updateBrokerConfig -b {own} -k listenPort -v {port}"),
@@ -43,6 +44,7 @@ async fn a_route_that_leads_into_another_cluster_is_refused() {
     ] {
         let run = run(second, line);
         let text = format!("{}{}", run.out, run.err);
+        // The error recommends the gateway, whose usual port is 8081.
         assert!(
             run.status != 0 && text.contains(WRONG_BROKER) && text.contains("8081"),
             "{line}: {run:?}"
@@ -113,7 +115,7 @@ async fn a_client_follows_a_new_store_and_a_restart_but_no_stranger_on_the_same_
     .await;
 }
 
-/// A name server with one broker, which names this address as that of its leader.
+/// A name server that has one broker, and claims that its leader is at this address.
 struct Follower(String);
 
 impl Service for Follower {

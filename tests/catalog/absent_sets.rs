@@ -26,7 +26,7 @@ fn until_serving(cluster: &TestCluster, broker: &str) {
         cluster
             .call(broker, Command::request(request::GET_ALL_TOPIC_CONFIG))
             .code
-            == 0
+            == response::SUCCESS
     });
 }
 
@@ -56,9 +56,10 @@ fn a_returning_set_revives_no_topic_and_first_use_spreads_none_meanwhile() {
             cluster
                 .call(server, Command::request(code).with_ext("topic", "Stock"))
                 .code,
-            0
+            response::SUCCESS
         );
     }
+    // Payments is only at the stopped set. Creating it at broker-a would store the repeated payment a second time.
     assert_ne!(cluster.run(pay).status, 0);
     let of_proxy = DescribeForSdkRequest {
         topic: Some("Payments"),
@@ -134,7 +135,7 @@ fn a_shorter_time_needs_the_right_to_delete_also_at_a_set_without_the_topic() {
                 Command::request_with(request::DESCRIBE_FOR_SDK, &first_use)
             )
             .code,
-        0
+        response::SUCCESS
     );
     send_one(&cluster, "FirstUse", "broker-b");
     let shorten = |topic: &str| {
@@ -150,5 +151,5 @@ fn a_shorter_time_needs_the_right_to_delete_also_at_a_set_without_the_topic() {
     for topic in ["Listed", "FirstUse"] {
         assert_says(shorten(topic).remark(), &["needs the right to delete it"]);
     }
-    assert_eq!(shorten("New").code, 0);
+    assert_eq!(shorten("New").code, response::SUCCESS);
 }

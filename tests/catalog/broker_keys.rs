@@ -3,6 +3,7 @@
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 
+use super::REFUSED;
 use super::joining::assert_says;
 use crate::mqadmin::support::WAIT;
 use crate::processes::{Account, Setup, TestCluster};
@@ -73,7 +74,7 @@ fn a_key_reaches_later_sets_and_waits_at_one_whose_topic_needs_the_longer_time()
             .out
             .contains("key/fileReservedTime")
     });
-    // Its copy lacks an entry now, as under a master of 0.1.5. That must not pass for a lost catalog.
+    // The broker's copy of the catalog now lacks the pending entry. A start must not mistake that for a lost catalog.
     restart(&mut cluster, "b");
     assert_eq!(value(&cluster, "b", "fileReservedTime"), "168");
     cluster.ok("topic alter Long --set reserve.time=90");
@@ -103,7 +104,7 @@ fn the_catalog_takes_no_key_of_one_machine_no_wrong_value_and_none_from_a_normal
         ("traceOn=false", "black list"),
     ] {
         assert_says(
-            &cluster.fails(&format!("cluster alter --set {pair}"), 3),
+            &cluster.fails(&format!("cluster alter --set {pair}"), REFUSED),
             &[reason],
         );
     }
@@ -115,13 +116,16 @@ fn the_catalog_takes_no_key_of_one_machine_no_wrong_value_and_none_from_a_normal
         cluster
             .run_as(shop, "cluster alter --set maxTopics=99")
             .status,
-        3
+        REFUSED
     );
     cluster.ok("cluster alter --set maxTopics=99 --dry-run");
     assert_eq!(revision(), before);
     // The next start would refuse this key.
     assert_says(
-        &cluster.fails("broker alter broker-a --set deadLetterReserveTime=100", 3),
+        &cluster.fails(
+            "broker alter broker-a --set deadLetterReserveTime=100",
+            REFUSED,
+        ),
         &["cluster alter"],
     );
 }

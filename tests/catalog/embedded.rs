@@ -33,7 +33,7 @@ fn refusal(builder: ClusterBuilder) -> String {
     runtime().block_on(builder.start()).unwrap_err().to_string()
 }
 
-/// The id of the catalog that a broker follows.
+/// Asserts that the broker serves as a member of a catalog, and returns the id of that catalog.
 #[track_caller]
 fn followed(broker: &str) -> String {
     let answer = Wire::connect(broker)

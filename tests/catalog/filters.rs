@@ -31,7 +31,7 @@ fn deploy(cluster: &TestCluster, divisor: u32) {
     cluster.ok("filter deploy multiples module.wat");
 }
 
-fn about(code: i32, version: i32) -> Command {
+fn version_request(code: i32, version: i32) -> Command {
     Command::request_with(
         code,
         &FilterVersionRequest {
@@ -60,7 +60,8 @@ fn first_messages(cluster: &TestCluster, broker: &str, group: &str) -> Vec<i64> 
         .collect()
 }
 
-/// Changes filters and users while `down` are down, and checks the first answers of the one of them that `returns`.
+/// Changes filters and users while the brokers `down` are down. Then starts `returns`, which is one of them, and checks
+/// that its first answers already reflect the changes.
 fn change_while_down(cluster: &mut TestCluster, down: &[&str], returns: &str) {
     let leaver = Account {
         name: "leaver",
@@ -76,7 +77,7 @@ fn change_while_down(cluster: &mut TestCluster, down: &[&str], returns: &str) {
     WAIT.until("the filter", || {
         first_messages(cluster, returns, "detached") == [2, 4, 6]
     });
-    // All at once, so that none is elected yet.
+    // All are frozen before any is killed, so that none of them is elected in between.
     for broker in down {
         cluster.program(broker).signal(Signal::STOP);
     }
@@ -99,7 +100,7 @@ fn change_while_down(cluster: &mut TestCluster, down: &[&str], returns: &str) {
     assert_eq!(first_messages(cluster, returns, "new"), [3, 6]);
     assert_eq!(
         cluster
-            .call(returns, about(request::GET_FILTER_MODULE, 1))
+            .call(returns, version_request(request::GET_FILTER_MODULE, 1))
             .code,
         response::QUERY_NOT_FOUND
     );
@@ -172,7 +173,7 @@ fn a_group_waits_for_a_lost_module_and_for_the_catalog() {
     });
     let other = cluster.call(
         "b",
-        about(request::DEPLOY_FILTER, 1).with_body(modulo(5, 0)),
+        version_request(request::DEPLOY_FILTER, 1).with_body(modulo(5, 0)),
     );
     assert!(other.remark().contains("another module"), "{other:?}");
     deploy(&cluster, 3);
@@ -200,7 +201,7 @@ fn a_version_is_either_attached_at_one_set_or_deleted_at_another() {
     for version in 1..=10 {
         assert!(succeeds(
             a,
-            about(request::DEPLOY_FILTER, version).with_body(modulo(version as u32, 0))
+            version_request(request::DEPLOY_FILTER, version).with_body(modulo(version as u32, 0))
         ));
         let mut attachment = FilterAttachment::new("multiples", "G", "T");
         attachment.version = version;
@@ -211,7 +212,7 @@ fn a_version_is_either_attached_at_one_set_or_deleted_at_another() {
         std::thread::scope(|scope| {
             let attached = scope.spawn(|| succeeds(a, attach));
             assert_ne!(
-                succeeds(b, about(request::DELETE_FILTER, version)),
+                succeeds(b, version_request(request::DELETE_FILTER, version)),
                 attached.join().unwrap()
             );
         });

@@ -7,6 +7,7 @@ use std::sync::mpsc;
 use minimq_testkit::Program;
 use serde_json::json;
 
+use super::{INCOMPLETE, REFUSED, USAGE};
 use crate::mqadmin::support::WAIT;
 use crate::processes::{Setup, TestCluster};
 
@@ -69,7 +70,7 @@ fn init_lists_differences_and_needs_a_choice_for_conflicts() {
     ] {
         cluster.ok(line);
     }
-    let refusal = cluster.fails("cluster init", 3);
+    let refusal = cluster.fails("cluster init", REFUSED);
     assert_says(
         &refusal,
         &[
@@ -81,12 +82,12 @@ fn init_lists_differences_and_needs_a_choice_for_conflicts() {
     );
     assert!(!refusal.contains("password-"), "{refusal}");
     assert_says(
-        &cluster.fails("cluster init --prefer broker-x", 1),
+        &cluster.fails("cluster init --prefer broker-x", USAGE),
         &["broker-a, broker-b"],
     );
-    cluster.fails("cluster init --without broker-x", 1);
+    cluster.fails("cluster init --without broker-x", USAGE);
     assert_says(
-        &cluster.fails("cluster join broker-a", 3),
+        &cluster.fails("cluster join broker-a", REFUSED),
         &["cluster init"],
     );
     assert_says(
@@ -96,7 +97,10 @@ fn init_lists_differences_and_needs_a_choice_for_conflicts() {
     assert_says(&cluster.ok("cluster status"), &["has no catalog"]);
 
     cluster.stop("b");
-    assert_says(&cluster.fails("cluster init", 3), &["--without broker-b"]);
+    assert_says(
+        &cluster.fails("cluster init", REFUSED),
+        &["--without broker-b"],
+    );
     cluster.start("b");
     let done = cluster.json("cluster init --prefer broker-b");
     assert_eq!(done["joined"], json!(["broker-a", "broker-b"]));
@@ -117,7 +121,7 @@ fn init_refuses_name_servers_that_cannot_keep_the_catalog() {
         cluster.set_keys("n0", [format!("{key}=false")]);
         cluster.start("n0");
         cluster.start(&broker);
-        assert_says(&cluster.fails("cluster init", 3), &[key]);
+        assert_says(&cluster.fails("cluster init", REFUSED), &[key]);
         cluster.stop(&broker);
     }
 }
@@ -129,12 +133,15 @@ fn init_names_what_a_set_cannot_apply() {
     cluster.ok("broker alter broker-b --set fileReservedTime=1000");
     cluster.ok("topic alter Orders -b broker-b --set reserve.time=500");
     assert_says(
-        &cluster.fails("cluster init --prefer broker-b", 4),
+        &cluster.fails("cluster init --prefer broker-b", INCOMPLETE),
         &["topic/Orders is pending at broker-a"],
     );
     assert_says(&cluster.ok("cluster status"), &["topic/Orders is pending"]);
     assert_says(
-        &cluster.fails("topic alter Orders -b broker-b --set reserve.time=600", 4),
+        &cluster.fails(
+            "topic alter Orders -b broker-b --set reserve.time=600",
+            INCOMPLETE,
+        ),
         &["broker-a serves without it"],
     );
     cluster.ok("topic create Other");
@@ -236,12 +243,18 @@ fn a_catalog_that_is_lost_with_its_newest_set_deletes_nothing() {
     }
     cluster.start("a");
 
-    assert_says(&cluster.fails("cluster init", 3), &["--without broker-b"]);
     assert_says(
-        &cluster.fails("cluster status", 4),
+        &cluster.fails("cluster init", REFUSED),
+        &["--without broker-b"],
+    );
+    assert_says(
+        &cluster.fails("cluster status", INCOMPLETE),
         &["have lost the catalog"],
     );
-    assert_says(&cluster.fails("topic create Other", 3), &["cluster init"]);
+    assert_says(
+        &cluster.fails("topic create Other", REFUSED),
+        &["cluster init"],
+    );
     send_one(&cluster, "Orders", "broker-a");
     assert_says(
         &cluster.ok("cluster init --without broker-b"),
@@ -250,11 +263,11 @@ fn a_catalog_that_is_lost_with_its_newest_set_deletes_nothing() {
 
     cluster.start("b");
     assert_says(
-        &cluster.fails("cluster init", 4),
+        &cluster.fails("cluster init", INCOMPLETE),
         &["cluster join broker-b"],
     );
     assert_says(
-        &cluster.fails("cluster join broker-b", 3),
+        &cluster.fails("cluster join broker-b", REFUSED),
         &[
             "send.rate is 100 at catalog and 200 at broker-b (conflict)",
             "topic Late: only at broker-b (added)",
@@ -274,6 +287,7 @@ fn an_older_catalog_is_rebuilt_from_the_newest_copy() {
     cluster.ok("createUser -c DefaultCluster -u alice -p password-of-alice");
     send_one(&cluster, "Orders", "broker-a");
     cluster.stop("a");
+    // The name server later returns with this copy of its folder, which lacks the following changes.
     let (files, older) = (cluster.folder("n0"), cluster.folder("older"));
     assert!(
         std::process::Command::new("cp")
@@ -295,7 +309,7 @@ fn an_older_catalog_is_rebuilt_from_the_newest_copy() {
     cluster.start("a");
 
     assert_says(
-        &cluster.fails("cluster join broker-b", 3),
+        &cluster.fails("cluster join broker-b", REFUSED),
         &["cluster init"],
     );
     WAIT.until("the status shows the loss", || {
@@ -340,7 +354,7 @@ fn a_restored_store_joins_with_its_topics_and_without_its_users() {
             .out
             .contains("cluster join broker-b")
     });
-    cluster.fails("cluster join broker-b --prefer broker-a", 1);
+    cluster.fails("cluster join broker-b --prefer broker-a", USAGE);
     assert_says(
         &cluster.ok("cluster join broker-b --prefer catalog --dry-run"),
         &[

@@ -95,7 +95,7 @@ impl Setting {
         self.broker.as_ref().unwrap().settle().await;
     }
 
-    /// Messages `SequenceId` 0 … `count` − 1.
+    /// Sends messages whose `SequenceId` is 0 … `count` − 1, and waits until they can be pulled.
     pub(crate) async fn send_sequence(&self, topic: &str, count: u32) {
         let client = client();
         for n in 0..count {
@@ -214,6 +214,7 @@ impl Member {
             .await
     }
 
+    /// Uploads a filter, and asserts that it is accepted.
     pub(crate) async fn uploaded(&self, body: impl AsRef<[u8]>) {
         let (code, remark) = self.upload(body).await;
         assert_eq!(code, response::SUCCESS, "{remark}");
@@ -251,7 +252,10 @@ impl Member {
         let mut all = Vec::new();
         while offset < end {
             let mut pulled = self.pull(offset).await;
-            assert!([0, 20].contains(&pulled.code), "{pulled:?}");
+            assert!(
+                [response::SUCCESS, response::PULL_RETRY_IMMEDIATELY].contains(&pulled.code),
+                "{pulled:?}"
+            );
             assert!(pulled.next() > offset, "{pulled:?}");
             offset = pulled.next();
             all.append(&mut pulled.records);
@@ -283,7 +287,7 @@ pub(crate) fn module(code: &str) -> String {
     )
 }
 
-/// Traps, loops or answers its own error at the message whose `SequenceId` is `at`, and keeps the others.
+/// A filter that runs the instructions `how` at the message whose `SequenceId` is `at`, and keeps the others.
 pub(crate) fn fails_at(at: u32, how: &str) -> String {
     format!(
         r#"(module (import "minimq" "property_i64" (func $i64 (param i32 i32 i32) (result i32)))
@@ -330,7 +334,10 @@ impl Service for Scripted {
                     broker_name: "fake",
                     broker_id: 0,
                 };
-                answers.answer(id, Command::response_to(&command, 0).with_header(&header));
+                answers.answer(
+                    id,
+                    Command::response_to(&command, response::SUCCESS).with_header(&header),
+                );
             }
             request::GET_CONSUMER_CONNECTION_LIST => {
                 answers.refuse(id, response::CONSUMER_NOT_ONLINE, "not online");
@@ -374,7 +381,8 @@ impl FakeBroker {
         refusals: usize,
         look: impl Fn(&Command) + Send + Sync + 'static,
     ) -> Self {
-        let script = |_: &PullMessageRequest<'_>| Some(answer(19, 0, Bytes::new()));
+        let script =
+            |_: &PullMessageRequest<'_>| Some(answer(response::PULL_NOT_FOUND, 0, Bytes::new()));
         Self::serve(Scripted {
             script: Box::new(script),
             look: Box::new(look),
@@ -395,6 +403,7 @@ impl FakeBroker {
     }
 }
 
+/// A broker's answer to a pull.
 pub(crate) fn answer(code: i32, next: i64, body: impl Into<Bytes>) -> Command {
     let header = PullMessageResponse {
         suggest_which_broker_id: 1,

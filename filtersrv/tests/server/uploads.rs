@@ -1,22 +1,30 @@
 //! Uploads: which ones are accepted, the reasons in refusals, and expiry.
 
 use minimq_protocol::Command;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::crc::body_crc;
 
 use crate::support::*;
 
-fn fake() -> FakeBroker {
-    FakeBroker::start(|pull| Some(answer(19, pull.queue_offset, Vec::new())))
+const NO_CRC: i32 = 0;
+
+fn empty_broker() -> FakeBroker {
+    FakeBroker::start(|pull| {
+        Some(answer(
+            response::PULL_NOT_FOUND,
+            pull.queue_offset,
+            Vec::new(),
+        ))
+    })
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn name_and_checksum_decide_whether_an_upload_replaces_a_filter() {
-    let broker = fake();
+    let broker = empty_broker();
     let server = filter_server(&broker.addr(), &[]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
     let (one, two) = (modulo(2, 0), modulo(2, 1));
-    let hashes = || {
+    let names_and_users = || {
         server
             .figures()
             .filters
@@ -24,49 +32,58 @@ async fn name_and_checksum_decide_whether_an_upload_replaces_a_filter() {
             .map(|f| (f.class_name.clone(), f.users))
             .collect::<Vec<_>>()
     };
-    // No entry; CRC 0 counts too.
+    // A group's first upload is installed even without a CRC.
     assert_eq!(
-        member.upload_as("A", 0, one.as_bytes()).await,
-        (0, String::new())
+        member.upload_as("A", NO_CRC, one.as_bytes()).await,
+        (response::SUCCESS, String::new())
     );
-    assert_eq!(hashes(), [("A".to_owned(), 1)]);
+    assert_eq!(names_and_users(), [("A".to_owned(), 1)]);
     // The same again, with and without CRC.
     assert_eq!(
         member
             .upload_as("A", body_crc(one.as_bytes()), one.as_bytes())
             .await
             .0,
-        0
+        response::SUCCESS
     );
-    assert_eq!(member.upload_as("A", 0, one.as_bytes()).await.0, 0);
-    // CRC 0 never replaces.
-    assert_eq!(member.upload_as("A", 0, two.as_bytes()).await.0, 0);
-    assert_eq!(hashes(), [("A".to_owned(), 1)]);
-    // Another CRC replaces, another name is another filter of the same module.
+    assert_eq!(
+        member.upload_as("A", NO_CRC, one.as_bytes()).await.0,
+        response::SUCCESS
+    );
+    // Without a CRC, another module is ignored, as in RocketMQ.
+    assert_eq!(
+        member.upload_as("A", NO_CRC, two.as_bytes()).await.0,
+        response::SUCCESS
+    );
+    assert_eq!(names_and_users(), [("A".to_owned(), 1)]);
+    // With a CRC, it replaces the filter that this connection uses.
     assert_eq!(
         member
             .upload_as("B", body_crc(two.as_bytes()), two.as_bytes())
             .await
             .0,
-        0
+        response::SUCCESS
     );
-    assert_eq!(hashes(), [("A".to_owned(), 0), ("B".to_owned(), 1)]);
+    assert_eq!(
+        names_and_users(),
+        [("A".to_owned(), 0), ("B".to_owned(), 1)]
+    );
     // A failed upload replaces nothing.
     let (code, remark) = member
         .upload_as("B", body_crc(b"nonsense"), b"nonsense")
         .await;
-    assert_eq!(code, 1);
+    assert_eq!(code, response::SYSTEM_ERROR);
     assert!(remark.contains("not a WebAssembly module"), "{remark}");
     assert!(
         remark.contains("ConsumerGroup: CG Topic: T ClassName: B"),
         "{remark}"
     );
-    assert_eq!(member.pull(0).await.code, 19);
+    assert_eq!(member.pull(0).await.code, response::PULL_NOT_FOUND);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refusals_say_what_is_wrong() {
-    let broker = fake();
+    let broker = empty_broker();
     let server = filter_server(&broker.addr(), &[]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
     let good = module("i32.const 1");
@@ -82,7 +99,7 @@ async fn refusals_say_what_is_wrong() {
         (format!("{good} )"), "the text form does not parse"),
     ] {
         let (code, remark) = member.upload(&body).await;
-        assert_eq!(code, 1, "{body}");
+        assert_eq!(code, response::SYSTEM_ERROR, "{body}");
         assert!(remark.contains(expected), "{remark}");
         assert!(remark.chars().count() <= 500);
     }
@@ -92,16 +109,19 @@ async fn refusals_say_what_is_wrong() {
             code,
             remark.contains("classCRC is 77, but that of the body is")
         ),
-        (1, true),
+        (response::SYSTEM_ERROR, true),
         "{remark}"
     );
-    assert_eq!(member.upload_as("", 0, good.as_bytes()).await.0, 1);
+    assert_eq!(
+        member.upload_as("", NO_CRC, good.as_bytes()).await.0,
+        response::SYSTEM_ERROR
+    );
     assert_eq!(
         member
-            .upload_as(&"x".repeat(256), 0, good.as_bytes())
+            .upload_as(&"x".repeat(256), NO_CRC, good.as_bytes())
             .await
             .0,
-        1
+        response::SYSTEM_ERROR
     );
     let fieldless =
         Command::request(request::REGISTER_MESSAGE_FILTER_CLASS).with_body(good.clone());
@@ -113,7 +133,7 @@ async fn refusals_say_what_is_wrong() {
             .contains("consumerGroup is missing")
     );
     // A pull tells why there is no filter.
-    assert_eq!(member.upload("nonsense").await.0, 1);
+    assert_eq!(member.upload("nonsense").await.0, response::SYSTEM_ERROR);
     let pulled = member.pull(0).await;
     assert!(
         pulled
@@ -122,14 +142,19 @@ async fn refusals_say_what_is_wrong() {
         "{}",
         pulled.remark
     );
-    // Other codes are answered, and serve nothing.
-    assert_eq!(member.call(Command::request(10)).await.code, 3);
+    assert_eq!(
+        member
+            .call(Command::request(request::SEND_MESSAGE))
+            .await
+            .code,
+        response::REQUEST_CODE_NOT_SUPPORTED
+    );
     member.uploaded(good).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_three_forms_of_a_module_are_taken() {
-    let broker = fake();
+    let broker = empty_broker();
     let server = filter_server(&broker.addr(), &[]).await;
     let binary = wat::parse_str(SEQUENCE_ID).unwrap();
     for (n, body) in [
@@ -142,7 +167,7 @@ async fn all_three_forms_of_a_module_are_taken() {
     {
         let member = Member::new(server.local_addr(), &format!("CG{n}"), "T");
         member.uploaded(&body).await;
-        assert_eq!(member.pull(0).await.code, 19);
+        assert_eq!(member.pull(0).await.code, response::PULL_NOT_FOUND);
     }
 }
 
@@ -163,7 +188,7 @@ fn base64(bytes: &[u8]) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_module_of_many_groups_is_uploaded_at_once_and_compiled_once() {
-    let broker = fake();
+    let broker = empty_broker();
     let server = filter_server(&broker.addr(), &[]).await;
     // Some ten thousand instructions: long enough to be uploaded while it is being compiled.
     let text = module(&format!(
@@ -179,14 +204,14 @@ async fn one_module_of_many_groups_is_uploaded_at_once_and_compiled_once() {
         uploads.spawn(async move { member.upload(text).await });
     }
     while let Some(done) = uploads.join_next().await {
-        assert_eq!(done.unwrap(), (0, String::new()));
+        assert_eq!(done.unwrap(), (response::SUCCESS, String::new()));
     }
     assert_eq!(server.figures().filters.len(), 20);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unused_filters_are_forgotten_and_used_ones_are_not() {
-    let broker = fake();
+    let broker = empty_broker();
     // Long enough that the used filter does not expire while the machine stalls.
     let server = filter_server(&broker.addr(), &["filterExpiry=3000"]).await;
     let (used, unused) = (
@@ -196,7 +221,7 @@ async fn unused_filters_are_forgotten_and_used_ones_are_not() {
     used.uploaded(SEQUENCE_ID).await;
     unused.uploaded(modulo(2, 0)).await;
     WAIT.until_async("one is forgotten", async || {
-        assert_eq!(used.pull(0).await.code, 19);
+        assert_eq!(used.pull(0).await.code, response::PULL_NOT_FOUND);
         (server.figures().filters.len() == 1).then_some(())
     })
     .await;
@@ -206,7 +231,7 @@ async fn unused_filters_are_forgotten_and_used_ones_are_not() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_number_of_filters_is_bounded() {
-    let broker = fake();
+    let broker = empty_broker();
     let server = filter_server(&broker.addr(), &["maxFilters=2"]).await;
     for n in 0..2 {
         Member::new(server.local_addr(), &format!("CG{n}"), "T")
@@ -216,7 +241,7 @@ async fn the_number_of_filters_is_bounded() {
     let (code, remark) = Member::new(server.local_addr(), "CG2", "T")
         .upload(SEQUENCE_ID)
         .await;
-    assert_eq!(code, 1);
+    assert_eq!(code, response::SYSTEM_ERROR);
     assert!(remark.contains("2 filters are in use"), "{remark}");
     // Clients recognise by this text that the filter itself was not refused.
     assert!(remark.contains("upload again"), "{remark}");

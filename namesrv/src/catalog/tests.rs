@@ -53,13 +53,14 @@ fn filler(count: usize) -> Vec<Entry> {
         .collect()
 }
 
+/// Sets `key`, or removes it for `None`, provided that its entry still has the revision `seen`.
 fn edit(key: &str, seen: i64, value: Option<&str>) -> Proposal {
     let mut proposal = Proposal::new("id");
     proposal.edit(key, seen, value.map(String::from));
     proposal
 }
 
-fn after(revision: i64, wait_ms: i64) -> Read {
+fn poll_after(revision: i64, wait_ms: i64) -> Read {
     let mut read = Read::default();
     read.known = Some(version("id", revision));
     read.wait_ms = wait_ms;
@@ -126,6 +127,7 @@ async fn a_proposal_applies_as_a_whole_and_only_to_the_revisions_that_it_expects
     ] {
         assert_refused(client.propose(&proposal).await, reason);
     }
+    // This command passes its check now, but is applied only after another change.
     let late = check_proposal(&server.catalogs().borrow(), "C", &fine())
         .unwrap()
         .command
@@ -136,6 +138,7 @@ async fn a_proposal_applies_as_a_whole_and_only_to_the_revisions_that_it_expects
         client.read(&Read::default()).await.unwrap().entries,
         [entry("a", 2, "new")]
     );
+    // Values can be secret, so debug output leaves them out.
     assert!(!format!("{late:?} {both:?} {:?}", *server.catalogs().borrow()).contains("new"));
     assert_eq!(
         server.catalogs().borrow().clone().apply(late),
@@ -146,14 +149,14 @@ async fn a_proposal_applies_as_a_whole_and_only_to_the_revisions_that_it_expects
 #[tokio::test(start_paused = true)]
 async fn a_poll_waits_for_changes_and_gets_the_whole_catalog_if_they_are_not_known() {
     let (_, client) = start(vec![entry("a", 1, ""), entry("b", 1, "")]).await;
-    let (begun, poll, removal) = (Instant::now(), after(1, i64::MAX), edit("a", 1, None));
+    let (begun, poll, removal) = (Instant::now(), poll_after(1, i64::MAX), edit("a", 1, None));
     let (update, _) = tokio::join!(biased; client.read(&poll), client.propose(&removal));
     let update = update.unwrap();
     assert!(update.removed == ["a"] && update.entries.is_empty() && !update.is_whole);
     assert_eq!(begun.elapsed(), Duration::ZERO);
     assert!(
         client
-            .read(&after(2, i64::MAX))
+            .read(&poll_after(2, i64::MAX))
             .await
             .unwrap()
             .removed
@@ -168,9 +171,10 @@ async fn a_poll_waits_for_changes_and_gets_the_whole_catalog_if_they_are_not_kno
             .unwrap();
     }
     assert_eq!(
-        client.read(&after(2, 0)).await.unwrap().entries.len(),
+        client.read(&poll_after(2, 0)).await.unwrap().entries.len(),
         MAX_HISTORY
     );
+    // Older than the history, invalid, ahead of the catalog, and of another catalog.
     for known in [
         version("id", 1),
         version("id", i64::MIN),
@@ -209,6 +213,7 @@ async fn the_leader_names_the_sets_that_lag_and_takes_no_change_if_one_is_ahead(
         Reason::Lost,
     );
 
+    // One set too many displaces the oldest report, that of "a", which then counts as lagging.
     for number in 1..MAX_SETS {
         report(&client, &number.to_string(), version("id", 1)).await;
     }
@@ -320,7 +325,7 @@ async fn malformed_and_too_many_requests_are_refused() {
 
     let mut polls = tokio::task::JoinSet::new();
     for client in vec![client.clone(); MAX_OPEN_READS + 1] {
-        polls.spawn(async move { client.read(&after(1, MAX_WAIT_MS)).await });
+        polls.spawn(async move { client.read(&poll_after(1, MAX_WAIT_MS)).await });
     }
     assert_refused(polls.join_next().await.unwrap().unwrap(), Reason::Busy);
     client.propose(&edit("a", ABSENT, Some(""))).await.unwrap();

@@ -107,7 +107,7 @@ fn the_log_passes_the_suite_of_openraft() {
     Suite::test_all(Plain).unwrap();
 }
 
-/// Loses its power before each use, and all that was not synced.
+/// A storage that has a power cut before each call, and so loses all that was not synced.
 #[derive(Clone)]
 struct Rebooting(Arc<Mutex<SimulatedDisk>>);
 
@@ -212,7 +212,7 @@ fn a_power_cut_at_any_moment_loses_nothing_that_was_synced() {
         let disk = disk();
         let log = open(&disk).unwrap();
         disk.fail_power_before(rng.u64(1..300));
-        // The content after each record, and the last one that must survive.
+        // The content after each record. The cut may leave any of them from the index `synced` on.
         let mut contents = vec![log.read(Content::clone)];
         let mut synced = 0;
         while !disk.has_power_failed() {
@@ -234,6 +234,7 @@ fn a_power_cut_at_any_moment_loses_nothing_that_was_synced() {
             log.write(vec![entry(0)], true).is_err(),
             "it goes on without power"
         );
+        // `log.next` exists only while the file is being compacted.
         replaced += usize::from(disk.content(&path("log.next")).is_some());
         let after = open(&disk.cut(|| rng.bool())).unwrap().read(Content::clone);
         assert!(contents[synced..].contains(&after), "seed {seed}");
@@ -252,7 +253,8 @@ fn damage_that_no_power_cut_explains_is_refused() {
         log.write(vec![entry(index)], true).unwrap();
     }
     let content = disk.content(&path("log")).unwrap();
-    for at in [30, content.len() / 2] {
+    let in_first_record = 30;
+    for at in [in_first_record, content.len() / 2] {
         let mut damaged = content.clone();
         damaged[at] ^= 1;
         disk.put(&path("log"), damaged);
@@ -395,6 +397,7 @@ fn commands_and_snapshots_have_their_released_bytes_until_there_is_a_catalog() {
 #[tokio::test]
 async fn an_append_is_bounded_by_bytes_and_a_snapshot_delays_no_election() {
     let log = Arc::new(open(&disk()).unwrap());
+    // Two of these exceed `FULL_APPEND_BYTES`, after which an append takes no further entry.
     let large = (0..3).map(|index| catalog_entry(index, 40_000));
     log.write(large.chain((3..9).map(entry)).collect(), true)
         .unwrap();
@@ -407,6 +410,7 @@ async fn an_append_is_bounded_by_bytes_and_a_snapshot_delays_no_election() {
         storage.limited_get_log_entries(2, 9).await.unwrap().len(),
         7
     );
+    // `sync_time` estimates how long storing a vote takes, so the write of a snapshot must not count.
     let before = log.sync_time();
     log.write(vec![snapshot(8)], true).unwrap();
     assert_eq!(log.sync_time(), before);

@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 
 use minimq_protocol::body::{DataVersion, Flavour, TopicConfig, TopicRouteData};
+use minimq_protocol::perm::{INHERIT, READ, WRITE};
 
 use super::*;
 
 mod parts;
+
+const READ_WRITE: i32 = READ | WRITE;
 
 /// Every broker has topics from the start.
 const SYSTEM_TOPICS: [&str; 2] = ["S1", "S2"];
@@ -149,11 +152,11 @@ fn topics_are_stored_again_when_either_part_of_the_version_differs() {
     };
     with(4, 3000, 3).registers(&mut registry);
     with(8, 3000, 3).registers(&mut registry);
-    assert_eq!(queues(&registry, "TX"), [row("b", 4, 4, 6)]);
+    assert_eq!(queues(&registry, "TX"), [row("b", 4, 4, READ_WRITE)]);
     with(8, 3001, 3).registers(&mut registry);
-    assert_eq!(queues(&registry, "TX"), [row("b", 8, 8, 6)]);
+    assert_eq!(queues(&registry, "TX"), [row("b", 8, 8, READ_WRITE)]);
     with(2, 3001, 4).registers(&mut registry);
-    assert_eq!(queues(&registry, "TX"), [row("b", 2, 2, 6)]);
+    assert_eq!(queues(&registry, "TX"), [row("b", 2, 2, READ_WRITE)]);
 }
 
 #[test]
@@ -163,9 +166,9 @@ fn changed_queues_replace_the_old_ones_and_missing_topics_remain() {
     process.clone().topic("TX", 8, 8).registers(&mut registry);
     let fewer = process.clone().topic("TX", 2, 1).version(2, 2);
     fewer.registers(&mut registry);
-    assert_eq!(queues(&registry, "TX"), [row("b", 2, 1, 6)]);
+    assert_eq!(queues(&registry, "TX"), [row("b", 2, 1, READ_WRITE)]);
     process.version(3, 3).registers(&mut registry);
-    assert_eq!(queues(&registry, "TX"), [row("b", 2, 1, 6)]);
+    assert_eq!(queues(&registry, "TX"), [row("b", 2, 1, READ_WRITE)]);
 }
 
 #[test]
@@ -180,7 +183,7 @@ fn missing_topics_are_removed_if_deletions_are_mirrored() {
     let both = process.clone().topic("TX", 8, 8).topic("TY", 8, 8);
     both.registers(&mut registry);
     process.version(2, 2).registers(&mut registry);
-    assert_eq!(queues(&registry, "TX"), [row("c", 1, 1, 6)]);
+    assert_eq!(queues(&registry, "TX"), [row("c", 1, 1, READ_WRITE)]);
     assert_eq!(route(&registry, "TY"), None);
 }
 
@@ -194,24 +197,30 @@ fn a_removed_permission_stays_removed_until_a_changed_registration() {
     Process::new("by", "z", 0)
         .topic("TX", 4, 4)
         .registers(&mut registry);
-    assert_eq!(registry.wipe_write_permission("bx").0, 4);
-    let wiped = [row("bx", 4, 4, 4), row("by", 4, 4, 6)];
+    let topics_of_bx = SYSTEM_TOPICS.len() + 2;
+    assert_eq!(registry.wipe_write_permission("bx").0, topics_of_bx);
+    let wiped = [row("bx", 4, 4, READ), row("by", 4, 4, READ_WRITE)];
     assert_eq!(queues(&registry, "TX"), wiped);
     process.registers(&mut registry);
     assert_eq!(queues(&registry, "TX"), wiped);
-    assert_eq!(registry.wipe_write_permission("bx").0, 4);
+    assert_eq!(registry.wipe_write_permission("bx").0, topics_of_bx);
     process.clone().version(2, 2).registers(&mut registry);
-    assert_eq!(queues(&registry, "TY"), [row("bx", 4, 4, 6)]);
+    assert_eq!(queues(&registry, "TY"), [row("bx", 4, 4, READ_WRITE)]);
     assert_eq!(registry.wipe_write_permission("nobody").0, 0);
     registry.wipe_write_permission("bx");
-    assert_eq!(registry.add_write_permission("bx").0, 4);
-    assert_eq!(queues(&registry, "TY"), [row("bx", 4, 4, 6)]);
+    assert_eq!(registry.add_write_permission("bx").0, topics_of_bx);
+    assert_eq!(queues(&registry, "TY"), [row("bx", 4, 4, READ_WRITE)]);
 }
 
 #[test]
 fn adding_the_write_permission_restores_what_the_broker_has_registered() {
     let mut registry = Registry::default();
-    let topics = [("Closed", 4), ("Open", 6), ("TBW102", 7), ("WriteOnly", 2)];
+    let topics = [
+        ("Closed", READ),
+        ("Open", READ_WRITE),
+        ("TBW102", READ_WRITE | INHERIT),
+        ("WriteOnly", WRITE),
+    ];
     let mut process = Process::new("b", "a", 0);
     for (name, perm) in topics {
         process = process.topic(name, 8, 8);
@@ -219,7 +228,10 @@ fn adding_the_write_permission_restores_what_the_broker_has_registered() {
     }
     process.registers(&mut registry);
     registry.wipe_write_permission("b");
-    assert_eq!(queues(&registry, "TBW102"), [row("b", 8, 8, 5)]);
+    assert_eq!(
+        queues(&registry, "TBW102"),
+        [row("b", 8, 8, READ | INHERIT)]
+    );
     registry.add_write_permission("b");
     for (name, perm) in topics {
         assert_eq!(queues(&registry, name), [row("b", 8, 8, perm)]);
@@ -264,7 +276,7 @@ fn topics_remain_while_a_slave_is_registered() {
     Process::new("b", "s", 1).on(2).registers(&mut registry);
     registry.connection_closed(1);
     assert_eq!(addrs(&registry, "b"), [at(1, "s")]);
-    assert_eq!(queues(&registry, "T"), [row("b", 4, 4, 6)]);
+    assert_eq!(queues(&registry, "T"), [row("b", 4, 4, READ_WRITE)]);
     let changes = registry.connection_closed(2);
     assert!(
         changes.contains(&Change::BrokerDown {
@@ -307,16 +319,16 @@ fn a_late_unregistration_is_ignored() {
     let process = Process::new("b", "a", 0).topic("T", 4, 4);
     process.clone().on(1).registers(&mut registry);
     process.on(2).registers(&mut registry);
-    let word = |connection| Unregistration {
+    let from_connection = |connection| Unregistration {
         addr: "a",
         connection,
     };
-    let changes = registry.unregister(&word(1));
+    let changes = registry.unregister(&from_connection(1));
     assert_eq!(changes, [Change::LateUnregistration { addr: "a".into() }]);
     assert!(route(&registry, "T").is_some());
-    registry.unregister(&word(3));
+    registry.unregister(&from_connection(3));
     assert_eq!(route(&registry, "T"), None);
-    assert_eq!(registry.unregister(&word(3)), []);
+    assert_eq!(registry.unregister(&from_connection(3)), []);
 }
 
 /// The former master unregisters after another address has taken over its id.
@@ -332,8 +344,8 @@ fn an_unregistration_removes_only_its_own_address() {
     assert_eq!(addrs(&registry, "b"), [at(0, "m2")]);
 }
 
-/// A broker is removed after 120 s, not earlier. Registrations and request 322 are signs of life, but 322 with a
-/// changed version is not.
+/// A broker is removed after 120 s, not earlier. Registrations and queries of the data version are signs of life, but a
+/// query with a changed version is not.
 #[test]
 fn a_silent_broker_is_removed_after_two_minutes() {
     let mut registry = Registry::default();
@@ -413,6 +425,7 @@ fn unused_routes_are_removed_when_they_accumulate() {
     for n in 1..10_000 {
         let process = Process::new("b", "a", 0).topic("T", n, n);
         process.version(1, n.into()).registers(&mut registry);
+        // A little above `SWEEP_THRESHOLD`.
         assert!(
             registry.routes.len() <= 1030,
             "{} after {n}",
@@ -436,12 +449,12 @@ fn a_topic_is_deleted_in_a_cluster_or_everywhere() {
     assert_eq!(registry.delete_topic("T", Some("nowhere")), []);
     assert_eq!(registry.delete_topic("none", None), []);
     registry.delete_topic("T", Some("C"));
-    assert_eq!(queues(&registry, "T"), [row("d", 4, 4, 6)]);
+    assert_eq!(queues(&registry, "T"), [row("d", 4, 4, READ_WRITE)]);
     registry.delete_topic("T", None);
     assert_eq!(route(&registry, "T"), None);
     let again = Process::new("b", "a", 0).topic("T", 4, 4).version(9, 9);
     again.registers(&mut registry);
-    assert_eq!(queues(&registry, "T"), [row("b", 4, 4, 6)]);
+    assert_eq!(queues(&registry, "T"), [row("b", 4, 4, READ_WRITE)]);
 }
 
 #[test]
@@ -453,6 +466,7 @@ fn a_registration_that_exceeds_a_limit_changes_nothing() {
         max_name_len: 8,
         ..Rules::default()
     });
+    // With the `SYSTEM_TOPICS`, these reach `max_topics`.
     let process = Process::new("b", "a", 0)
         .topic("T1", 1, 1)
         .topic("T2", 1, 1);

@@ -12,7 +12,8 @@ pub(crate) fn golden(path: &str) -> Vec<u8> {
     std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The rows of a table below its line of column names. Panics if there is none.
+/// The rows of `tests/golden/values/<table>.tsv`, without its first line, which names the columns. Panics if there is
+/// no row.
 pub(crate) fn rows(table: &str) -> Vec<Vec<String>> {
     let text = String::from_utf8(golden(&format!("values/{table}.tsv"))).unwrap();
     let rows: Vec<Vec<String>> = text

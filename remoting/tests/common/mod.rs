@@ -41,6 +41,7 @@ pub struct Probe {
     pub requests: Mutex<Vec<Command>>,
     pub opened: Mutex<Vec<Connection>>,
     pub closed: Mutex<Vec<(u64, CloseReason)>>,
+    /// The number of requests in each read.
     pub reads: Mutex<Vec<usize>>,
     pub unblock: tokio::sync::Notify,
     /// Do not keep the received commands, because they pin their read buffers.
@@ -221,7 +222,7 @@ impl Raw {
         answer
     }
 
-    /// Reads the remaining bytes until the peer closes.
+    /// Waits until the peer closes, and returns the number of bytes that were still unread.
     pub async fn rest(&mut self) -> usize {
         let mut rest = self.buffer.len();
         loop {
@@ -237,6 +238,7 @@ impl Raw {
     }
 }
 
+/// Asserts that `answer` is a response with this code and encoding.
 pub fn is_answer(answer: &Command, code: i32, serialize: SerializeType) {
     assert!(answer.is_response());
     assert_eq!(

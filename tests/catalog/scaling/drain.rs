@@ -33,7 +33,7 @@ fn send_back(cluster: &TestCluster, stored: &Command, level: &str) {
     );
 }
 
-/// The counts at broker-a, by kind.
+/// The unfinished messages at broker-a, counted by kind, such as `delays=1 lag=3`.
 fn left(cluster: &TestCluster) -> String {
     let mut counts = BTreeMap::<String, i64>::new();
     for item in cluster.json("broker describe broker-a")["left"]
@@ -144,7 +144,7 @@ fn a_set_retires_only_if_each_kind_of_message_is_finished_or_abandoned() {
         "archived=1 dead-letters=1 delays=1 lag=3 timers=1 transactions=1"
     );
 
-    // The older way to keep producers away allows replays too.
+    // A read-only broker (permission 4) replays dead letters too, as a draining one does below.
     cluster.ok("broker alter broker-a --set brokerPermission=4");
     cluster.ok("deadLetterReplay -g billing --all");
     cluster.ok("broker alter broker-a --set brokerPermission=6");
@@ -181,6 +181,7 @@ fn a_set_retires_only_if_each_kind_of_message_is_finished_or_abandoned() {
     );
 
     cluster.ok("deadLetterReplay -g billing --all");
+    // 8 is `TRANSACTION_COMMIT`.
     let commit = [
         ("producerGroup", "producers"),
         ("tranStateTableOffset", "0"),

@@ -84,6 +84,7 @@ impl Load {
         wait_for_round(&self.sent);
     }
 
+    /// Releases the consumer, waits until it has caught up, and asserts that each key arrived complete and in order.
     fn check(&self) {
         self.is_held.store(false, SeqCst);
         let sent = wait_for_round(&self.sent);
@@ -94,6 +95,7 @@ impl Load {
     }
 }
 
+/// Waits until `counter` has risen by [`KEYS`], and returns that value.
 #[track_caller]
 fn wait_for_round(counter: &AtomicUsize) -> usize {
     let wanted = counter.load(SeqCst) + KEYS;
@@ -130,6 +132,7 @@ fn fail_over(cluster: &mut TestCluster, set: &str, end: fn(&mut TestCluster, &st
     });
     let old = cluster.master(set);
     end(cluster, &old);
+    // Waits for the election, so that the old master returns as a slave.
     cluster.master(set);
     cluster.start(&old);
 }

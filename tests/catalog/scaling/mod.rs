@@ -16,16 +16,11 @@ use minimq_protocol::header::SendMessageRequest;
 use minimq_protocol::{Command, name};
 use minimq_testkit::Program;
 
+use super::{INCOMPLETE, NOT_FOUND, REFUSED, UNREACHED, USAGE};
 use crate::mqadmin::support::WAIT;
 use crate::processes::TestCluster;
 
 const AT_ONCE: &str = "--route-wait 0s";
-
-const USAGE: i32 = 1;
-const UNREACHED: i32 = 2;
-const REFUSED: i32 = 3;
-const INCOMPLETE: i32 = 4;
-const NOT_FOUND: i32 = 5;
 
 fn request_with(code: i32, fields: &[(&str, &str)]) -> Command {
     fields
@@ -55,6 +50,7 @@ impl TestCluster {
         )
     }
 
+    /// Sends a message to the set's master, asserts that it is stored, and returns the answer.
     #[track_caller]
     fn stores(&self, set: &str, topic: &str, queue_id: i32, properties: &[&str]) -> Command {
         let answer = self.try_store(set, topic, queue_id, properties);
@@ -62,6 +58,7 @@ impl TestCluster {
         answer
     }
 
+    /// Waits until a send is refused with `why` in the remark, and asserts that none is stored meanwhile.
     #[track_caller]
     fn refuses_sends(&self, set: &str, topic: &str, why: &str) {
         WAIT.until(why, || {
@@ -71,6 +68,7 @@ impl TestCluster {
         });
     }
 
+    /// Sends a request to the set's master, and asserts that it succeeds.
     #[track_caller]
     fn does(&self, set: &str, code: i32, fields: &[(&str, &str)]) {
         let answer = self.call(&self.master(set), request_with(code, fields));
@@ -124,7 +122,7 @@ impl TestCluster {
             .to_owned()
     }
 
-    /// Starts a command, and returns when it has switched the queues. It goes no further.
+    /// Starts a command, and returns when it has switched the queues. It then waits for an hour.
     fn switching(&self, line: &str) -> Program {
         let tool = Program::spawn(self.command(&format!("{line} --route-wait 1h")));
         tool.wait_for_output("for producers to fetch");
@@ -136,6 +134,7 @@ impl TestCluster {
         Program::spawn(self.command(line)).wait_for_output(obstacle);
     }
 
+    /// Asserts the exit status, and that the standard error has `words`. With status 0 they are a warning.
     #[track_caller]
     fn fails_with(&self, line: &str, status: i32, words: &str) {
         let error = self.fails(line, status);

@@ -34,7 +34,7 @@ fn an_order_configuration_moves_into_the_catalog_and_outlasts_the_name_servers()
 
     cluster.kill("n2");
     cluster.wipe("n2");
-    // With another list it cannot rejoin, and so stays without the catalog.
+    // With a different list of peers it cannot rejoin, and so stays without the catalog.
     let peers = ["n0", "n1", "n2"]
         .map(|name| format!("{name}-{}", cluster.addr(name)))
         .join(";");
@@ -107,7 +107,7 @@ fn an_order_configuration_names_only_queues_that_exist() {
         ("broker-a:2;broker-z:2", "no queues at broker-z"),
         ("broker-a:3", "only 2 queues at broker-a"),
     ];
-    // Without a catalog the set may only be down.
+    // Without a catalog these are only warnings, because the set might just be down.
     for (value, words) in mistakes {
         cluster.fails_with(&put(value), 0, words);
     }

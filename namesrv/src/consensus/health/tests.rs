@@ -35,16 +35,16 @@ impl Scene {
         }
     }
 
-    /// The first brokers report these vitals four times a second.
+    /// Advances the clock by `for_ms`, while broker N reports `all[N]` four times a second. The others are silent.
     fn report(&mut self, all: &[HealthSample], for_ms: i64) -> &mut Self {
         for _ in 0..for_ms / 250 {
             self.now += 250;
-            for (broker_id, vitals) in (0..).zip(all) {
+            for (broker_id, sample) in (0..).zip(all) {
                 let report = heartbeat_of(broker_id, self.set.epoch);
                 self.brokers.hear(&report, None, self.now).unwrap();
                 self.hands_over |= self
                     .brokers
-                    .update_health(&report, *vitals, &self.set, self.now);
+                    .update_health(&report, *sample, &self.set, self.now);
             }
         }
         self
@@ -74,6 +74,7 @@ impl Scene {
 #[test]
 fn a_disk_is_slow_only_beside_two_that_are_much_quicker() {
     let slow_among = |all: &[HealthSample]| Scene::new().report(all, 1_000).slow();
+    // A slow disk takes longer than `SLOW_SYNC_US`, and more than `SLOW_FACTOR` times as long as two others.
     assert_eq!(slow_among(&[1, 100, 19].map(syncs_in)), [1]);
     for healthy in [[100, 100, 100], [1, 100, 100], [1, 100, 20], [1, 20, 1]] {
         assert!(slow_among(&healthy.map(syncs_in)).is_empty(), "{healthy:?}");
@@ -114,6 +115,7 @@ fn a_slow_master_hands_over_if_another_member_is_in_sync() {
 fn a_slow_member_is_taken_back_later_after_each_relapse() {
     let (sick, healthy) = ([1, 100, 1].map(syncs_in), [1, 1, 1].map(syncs_in));
     let mut scene = Scene::new();
+    // The rows follow each other: each relapse doubles the wait, until a long healthy time resets it.
     for (healthy_for_ms, wait_s) in [(0, 30), (0, 60), (0, 120), (RELAPSE_MS, 30)] {
         scene.report(&healthy, healthy_for_ms).report(&sick, 1_000);
         assert_eq!(scene.report(&healthy, wait_s * 1000 - 250).slow(), [1]);
@@ -133,6 +135,7 @@ fn a_slow_member_stays_slow_when_a_quick_one_stops() {
 
 #[test]
 fn a_master_whose_disk_hangs_is_replaced_by_members_whose_disks_work() {
+    // A disk hangs after `HUNG_AFTER_MS`. A slave whose own disk has stalled for over `STALL_MS` is not elected.
     let election = |all: [i64; 3]| Scene::new().report(&all.map(stalled), 250).election();
     assert_eq!(election([2_500, 0, 0]), None);
     assert_eq!(election([3_100, 0, 0]), Some((1, [1, 2].into())));
@@ -145,6 +148,7 @@ fn nothing_changes_when_all_disks_hang_and_the_masters_recovers_last() {
     let mut scene = Scene::new();
     scene.report(&[3_100, 2_900, 2_900].map(stalled), 250);
     assert_eq!(scene.election(), None);
+    // The slaves have recovered, but may replace the master only after `AFTER_STALL_MS`.
     scene.report(&[9_000, 0, 0].map(stalled), 1_000);
     assert_eq!(scene.election(), None);
     scene.report(&[9_000, 0, 0].map(stalled), 1_500);
@@ -155,6 +159,7 @@ fn nothing_changes_when_all_disks_hang_and_the_masters_recovers_last() {
 fn an_isolated_master_is_replaced_when_its_slaves_have_had_time_to_connect() {
     let all = [isolated(), syncs_in(1), syncs_in(1)];
     let mut scene = Scene::new();
+    // `MAX_ISOLATION_MS` counts only from when the slaves reach this name server.
     assert_eq!(scene.report(&all[..1], 10_000).election(), None);
     assert_eq!(scene.report(&all, 3_000).election(), None);
     assert_eq!(scene.report(&all, 750).election(), Some((1, [1, 2].into())));
