@@ -1,4 +1,4 @@
-//! Every mode for a moment against a broker in this process, and against the yardstick.
+//! Every mode for a moment against a broker in this process, and against the yardstick, the server `append-echo`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,7 +37,7 @@ fn run_for(line: &str, seconds: f64) -> Report {
     report.unwrap()
 }
 
-fn is_sound(line: &str, report: &Report) {
+fn assert_sound(line: &str, report: &Report) {
     assert!(report.messages > 0, "{line}: {report}");
     assert_eq!(report.failures, 0, "{line}: {report}");
     assert!(!report.latencies.is_empty(), "{line}: {report}");
@@ -50,7 +50,7 @@ async fn a_topic_with_a_window_stores_every_message_only_of_a_distinct_load() {
     let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
     let mut broker = LocalBroker::start(Keys::broker(folder.path())).await;
     create_topic_with_window(broker.addr()).unwrap();
-    let load = async |more: &str| {
+    let sent_and_stored = async |more: &str| {
         let report = run(&format!(
             "send --addr {} --topic {DEDUP_TOPIC} --queues 1 --size 8{more}",
             broker.addr()
@@ -66,8 +66,9 @@ async fn a_topic_with_a_window_stores_every_message_only_of_a_distinct_load() {
                 .get(),
         )
     };
-    assert_eq!(load("").await.1, 1);
-    let (sent, stored) = load(" --distinct").await;
+    // Without `--distinct`, every message is a repeat of the first.
+    assert_eq!(sent_and_stored("").await.1, 1);
+    let (sent, stored) = sent_and_stored(" --distinct").await;
     assert!(stored > sent, "{stored} of {sent}");
     broker.stop().await;
 }
@@ -91,7 +92,7 @@ async fn every_mode_loads_a_broker() {
             ] {
                 let line = format!("{mode} --addr {addr} --pid {pid} --headers {headers}");
                 let report = run(&line);
-                is_sound(&line, &report);
+                assert_sound(&line, &report);
                 assert!(report.server.unwrap().memory.rss_anon > 0);
             }
         }
@@ -100,12 +101,12 @@ async fn every_mode_loads_a_broker() {
                 "cold --rate 500 --prefill 1000 --queues 2 --addr {addr} --topic Old --store {}{alone}",
                 store.display()
             );
-            is_sound(&line, &run(&line));
+            assert_sound(&line, &run(&line));
         }
         let line = format!(
             "pull --prefill 500 --queues 4 --addr {addr} --topic Filled --size 200 --batch 4"
         );
-        is_sound(&line, &run(&line));
+        assert_sound(&line, &run(&line));
     });
     loading.await.unwrap();
     broker.stop().await;
@@ -130,7 +131,7 @@ async fn signed_requests_load_a_broker_that_enforces_tls_and_accounts() {
             "e2e --rate 200 --queues 2 --topic Waiting",
         ] {
             let line = format!("{mode} --tls --account BenchAccount bench-secret --addr {addr}");
-            is_sound(&line, &run(&line));
+            assert_sound(&line, &run(&line));
         }
     });
     loading.await.unwrap();
@@ -177,7 +178,7 @@ fn the_yardstick_takes_the_same_loads() {
             "pull --prefill 0 --headers rocketmq --connections 2",
         ] {
             let line = format!("{mode} --addr {addr}");
-            is_sound(&line, &run(&line));
+            assert_sound(&line, &run(&line));
         }
         stop.store(true, Ordering::Relaxed);
         serving.join().unwrap().unwrap();

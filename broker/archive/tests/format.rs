@@ -7,6 +7,9 @@ use minimq_archive::{SegmentWriter, describe, verify};
 
 use super::{SPACING, Scene, TOPIC, record};
 
+/// The index's checksum and length, 4 bytes each, and the signature, which ends with the version.
+const TRAILER_LENGTH: usize = 16;
+
 #[test]
 fn a_segment_has_the_bytes_that_the_readme_describes() {
     let mut scene = Scene::new(2, 0);
@@ -21,11 +24,13 @@ fn a_segment_has_the_bytes_that_the_readme_describes() {
         .map(|hash| [hash.to_be_bytes(), [0; 4]].concat())
         .concat();
     let mut index = Vec::new();
+    // Two queues, each with its end offset.
     index.put_u32(2);
     for queue_id in [0, 1] {
         index.put_i32(queue_id);
         index.put_i64(4);
     }
+    // One block: its queue, offsets, log offsets and store times; its count of records, lengths and checksum.
     index.put_u32(1);
     index.put_i32(1);
     for number in [3, 4, 7 * SPACING, 7 * SPACING, 70, 70] {
@@ -39,6 +44,7 @@ fn a_segment_has_the_bytes_that_the_readme_describes() {
     ] {
         index.put_u32(number);
     }
+    // The block's flags. Then one page with four keys, and the segment's name.
     index.put_u8(0);
     for number in [1, 4, crc32fast::hash(&page)] {
         index.put_u32(number);
@@ -50,7 +56,7 @@ fn a_segment_has_the_bytes_that_the_readme_describes() {
         &page,
         &index,
         &crc32fast::hash(&index).to_be_bytes(),
-        &(index.len() as u32 + 16).to_be_bytes(),
+        &(index.len() as u32 + TRAILER_LENGTH as u32).to_be_bytes(),
         b"MQAR\0\0\0\x01",
     ];
     assert_eq!(scene.object(0), expected.concat());
@@ -117,7 +123,7 @@ async fn every_changed_or_missing_byte_is_noticed() {
 async fn a_wrong_index_with_a_right_checksum_causes_no_panic() {
     let scene = Scene::new(2, 20).with_segments(1, 4);
     let sound = scene.object(0);
-    let end = sound.len() - 16;
+    let end = sound.len() - TRAILER_LENGTH;
     let start = sound.len() - (&sound[end + 4..]).get_u32() as usize;
     for (at, byte) in (start..end).flat_map(|at| [(at, 0), (at, 0x7f), (at, 0xff)]) {
         let mut changed = sound.clone();
@@ -138,6 +144,7 @@ fn a_record_that_does_not_belong_is_refused() {
     let scene = Scene::new(2, 1);
     let mut writer = SegmentWriter::new(TOPIC, 0..9 * SPACING, 0);
     writer.push(&scene.record(3)).unwrap();
+    // An earlier offset of the same queue, the same offset, an earlier queue, and a record beyond the log range.
     for number in [1, 3, 4, 9] {
         assert!(writer.push(&scene.record(number)).is_err(), "{number}");
     }

@@ -75,6 +75,7 @@ impl Scene {
         )
     }
 
+    /// Adds a segment for the log range of `numbers`. It lacks the messages that are not sound.
     fn add(&mut self, numbers: Range<i64>, is_sound: impl Fn(i64) -> bool) {
         let mut sound: Vec<_> = numbers.clone().filter(|number| is_sound(*number)).collect();
         sound.sort_by_key(|number| number % self.queues);
@@ -93,13 +94,13 @@ impl Scene {
             writer.push(record).unwrap();
             parts.push(writer.take());
         }
-        let end = |id: i64| {
+        let queue_end = |id: i64| {
             (
                 id as i32,
                 (numbers.end + self.queues - 1 - id) / self.queues,
             )
         };
-        let (rest, segment) = writer.finish(&Vec::from_iter((0..self.queues).map(end)));
+        let (rest, segment) = writer.finish(&Vec::from_iter((0..self.queues).map(queue_end)));
         parts.push(rest);
         self.objects
             .replace(&segment.name(TOPIC), Some(parts.concat().into()));

@@ -6,6 +6,9 @@ use bytes::Bytes;
 use futures_util::TryStreamExt;
 use minimq_archive::{Condition, Simulated, Storage, is_missing_or_damaged};
 
+/// An upload sends nothing until it has a part of 8 MiB.
+const MORE_THAN_A_PART: usize = 9 << 20;
+
 async fn names(place: &Storage, folder: &str) -> Vec<String> {
     let objects = place.list(folder).await.unwrap();
     objects.into_iter().map(|object| object.name).collect()
@@ -62,13 +65,16 @@ async fn a_write_does_not_make_a_moved_folder_anew() {
     for (place, moved) in [(&set, &set_folder), (&set, &root), (&whole, &root)] {
         place.create().await.unwrap();
         let mut begun = place.upload("T/begun");
-        begun.write(vec![0; 9 << 20].into()).await.unwrap();
+        begun.write(vec![0; MORE_THAN_A_PART].into()).await.unwrap();
         std::fs::rename(moved, &away).unwrap();
         for outcome in [
             begun.finish().await,
             place.put("note", "1".into()).await,
             place.put("T/short", "1".into()).await,
-            place.upload("T/long").write(vec![0; 9 << 20].into()).await,
+            place
+                .upload("T/long")
+                .write(vec![0; MORE_THAN_A_PART].into())
+                .await,
         ] {
             let error = outcome.unwrap_err();
             assert!(
@@ -85,7 +91,7 @@ async fn a_write_does_not_make_a_moved_folder_anew() {
 async fn an_upload_cannot_be_finished_after_a_failed_part() {
     let objects = Simulated::default();
     let mut upload = Storage::simulated(&objects).upload("long");
-    let part = Bytes::from(vec![0; 9 << 20]);
+    let part = Bytes::from(vec![0; MORE_THAN_A_PART]);
     upload.write(part.clone()).await.unwrap();
     objects.set(Condition::Failing);
     assert!(upload.write(part).await.is_err());
@@ -144,6 +150,7 @@ async fn a_listing_follows_links_and_fails_at_a_broken_one() {
 #[tokio::test]
 async fn the_pages_of_a_long_listing_have_each_object_once() {
     let folder = tempfile::tempdir().unwrap();
+    // A page has 4096 objects, so the first one ends within a topic. `-` sorts before `/`, and `2` after it.
     for topic in ["T", "T-2", "T2"].map(|topic| folder.path().join(topic)) {
         std::fs::create_dir(&topic).unwrap();
         std::fs::write(topic.join("0"), "").unwrap();

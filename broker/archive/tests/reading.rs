@@ -152,6 +152,7 @@ async fn a_flood_of_keys_does_not_grow_the_table_and_is_still_found() {
 
 #[tokio::test(start_paused = true)]
 async fn many_segments_cost_few_requests_and_a_search_by_key_names_its_limit() {
+    // A search by key reads at most 1024 segments, the newest first. So it reaches message 6, but not message 5.
     let scene = Scene::new(1, 1).with_segments(1030, 1);
     let reader = scene.reader();
     assert_eq!(first_from(&scene, &reader, 700).await.unwrap(), 700);
@@ -235,7 +236,8 @@ async fn lost_segments_stop_only_their_own_readers() {
 async fn a_damaged_block_is_an_error_that_names_its_offsets() {
     let scene = Scene::new(1, 100_000).with_segments(1, 4);
     let mut bytes = scene.object(0);
-    bytes[20] ^= 1;
+    let in_first_block = 20;
+    bytes[in_first_block] ^= 1;
     scene.replace(0, Some(bytes));
     let reader = scene.reader();
     assert!(first_from(&scene, &reader, 1).await.is_err());
@@ -258,7 +260,8 @@ async fn reading_ahead_hides_the_delay_of_requests() {
         let reader = scene.reader();
         let begun = Instant::now();
         join_all((0..queues as i32).map(|id| drain(&scene, &reader, id))).await;
-        let rate = 40.0 / begun.elapsed().as_secs_f64();
+        let megabytes = 40.0;
+        let rate = megabytes / begun.elapsed().as_secs_f64();
         println!("{queues} queues, {segments} segments: {rate} MB/s");
         assert!(rate >= 50.0);
         assert!(scene.objects.reads() <= 90, "for 160 blocks");

@@ -111,13 +111,15 @@ async fn holes_are_reported_and_the_messages_behind_them_are_read() {
 async fn a_damaged_block_costs_only_the_messages_that_no_orphan_has() {
     let mut scene = Scene::new(1, 100_000).with_segments(1, 6);
     let mut bytes = scene.object(0);
-    bytes[20] ^= 1;
+    let in_first_block = 20;
+    bytes[in_first_block] ^= 1;
     scene.replace(0, Some(bytes));
     let seen = read(&scene).await;
     assert_eq!(
         (seen.numbers, seen.holes),
         (vec![2, 3, 4, 5], vec![(0, 0..2)])
     );
+    // The orphan: a second upload that overlaps the damaged segment.
     scene.add(0..3, |_| true);
     let seen = read(&scene).await;
     assert_eq!((seen.numbers, seen.holes), (Vec::from_iter(0..6), vec![]));
@@ -148,18 +150,18 @@ async fn a_scan_ends_when_the_place_no_longer_answers() {
 #[tokio::test]
 async fn the_note_hides_purged_messages_and_shows_losses_at_both_ends() {
     let scene = Scene::new(1, 10).with_segments(4, 2);
-    let mut note = TopicManifest::default();
-    note.queues.insert(0, 0..8);
-    note.purged.below = 3 * SPACING;
-    note.low_watermark.first_offsets.insert(0, 3);
-    let put_note = |text: String| {
+    let mut manifest = TopicManifest::default();
+    manifest.queues.insert(0, 0..8);
+    manifest.purged.below = 3 * SPACING;
+    manifest.low_watermark.first_offsets.insert(0, 3);
+    let put_manifest = |text: String| {
         scene
             .objects
             .replace(&TopicManifest::name(TOPIC), Some(text.into()))
     };
-    put_note("damaged".to_owned());
+    put_manifest("damaged".to_owned());
     assert_eq!(count(&scene).await.unreadable, 1);
-    put_note(note.encode().unwrap());
+    put_manifest(manifest.encode().unwrap());
     let seen = read(&scene).await;
     assert_eq!((seen.numbers, seen.holes), (vec![3, 4, 5, 6, 7], vec![]));
     assert_eq!(count(&scene).await, seen.summary);

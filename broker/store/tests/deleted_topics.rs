@@ -10,7 +10,10 @@ use minimq_testkit::errno::EIO;
 use crate::support::store::{
     WAIT, append, bodies, dispatched, open, simulated, wait_for_spare_after,
 };
-use crate::support::{message, small_config};
+use crate::support::{ROCKETMQ_TIMESTAMP_BYTE, message, small_config};
+
+/// A byte of a record that lies in its body, if that has 1,000 bytes.
+const IN_BODY: usize = 200;
 
 /// Removes all files of a topic's queues, as a power cut can.
 fn remove_queues(disk: &SimulatedDisk, topic: &str) {
@@ -168,7 +171,7 @@ fn damaged_records_of_a_deleted_topic_use_no_queue_offset() {
     drop(store);
     let path = Path::new("/s/commitlog/00000000000000000000");
     let mut bytes = simulated.content(path).unwrap();
-    bytes[broken.physical_offset.get() as usize + 200] = 0;
+    bytes[broken.physical_offset.get() as usize + IN_BODY] = 0;
     simulated.put(path, bytes);
     let store = open(&config, &disk);
     assert_eq!(store.log_store().report().damaged.len(), 1);
@@ -315,7 +318,7 @@ fn a_damaged_first_message_of_a_new_topic_keeps_its_offset() {
     drop(store);
     let path = Path::new("/s/commitlog/00000000000000000000");
     let mut bytes = simulated.content(path).unwrap();
-    bytes[broken.physical_offset.get() as usize + 200] = 0;
+    bytes[broken.physical_offset.get() as usize + IN_BODY] = 0;
     simulated.put(path, bytes);
     for _ in 0..3 {
         let store = open(&config, &disk);
@@ -339,11 +342,10 @@ fn a_topic_deleted_by_another_broker_stays_deleted_when_queues_are_rebuilt() {
     let kept = store.reader().max_offset("kept", 0);
     store.close().unwrap();
     drop(store);
-    // 4.9.8 does not change our part of the checkpoint.
     remove_queues(&simulated, "gone");
     let path = Path::new("/s/checkpoint");
     let mut checkpoint = simulated.content(path).unwrap();
-    checkpoint[7] ^= 1;
+    checkpoint[ROCKETMQ_TIMESTAMP_BYTE] ^= 1;
     simulated.put(path, checkpoint);
     let store = open(&config, &disk);
     store.flush_queues().unwrap();
@@ -366,8 +368,8 @@ fn a_deletion_is_remembered_while_the_log_has_messages_from_before_it() {
     append(&store, message("t", 0, b"old", ""));
     append(&store, message("u", 0, b"old", ""));
     store.delete_topic("t").unwrap();
-    let said = format!("t\tdeleted\t{}\n", store.log().max_offset());
-    assert!(queue_list(&simulated).contains(&said));
+    let deletion_line = format!("t\tdeleted\t{}\n", store.log().max_offset());
+    assert!(queue_list(&simulated).contains(&deletion_line));
     while store.log().file_list().len() < 3 {
         append(&store, message("kept", 0, &[1; 2_000], ""));
     }
@@ -379,7 +381,7 @@ fn a_deletion_is_remembered_while_the_log_has_messages_from_before_it() {
     // A start keeps this information, also when it writes the file.
     let store = open(&config, &disk);
     store.flush_queues().unwrap();
-    assert!(queue_list(&simulated).contains(&said));
+    assert!(queue_list(&simulated).contains(&deletion_line));
     assert!(
         !queue_list(&simulated).contains("never"),
         "it had no message"
@@ -389,7 +391,7 @@ fn a_deletion_is_remembered_while_the_log_has_messages_from_before_it() {
     store.flush_queues().unwrap();
     let left = queue_list(&simulated);
     assert!(
-        !left.contains(&said) && left.contains("u\tdeleted\t"),
+        !left.contains(&deletion_line) && left.contains("u\tdeleted\t"),
         "{left}"
     );
     // It is also removed after a start.
@@ -464,10 +466,12 @@ fn cut_while(
     let path = format!("/s/commitlog/{file:020}");
     let mut log = left.content(Path::new(&path)).unwrap();
     let from = (first.physical_offset.get() - file) as usize;
-    // Zeros, or a known power cut, would end the log here.
+    // The record must become a hole. Recovery would end the log here if it found zeros, or if `abort` showed a power
+    // cut.
     log[from..from + first.size as usize].fill(0xFF);
     left.put(Path::new("/s/abort"), Vec::new());
     left.put(Path::new(&path), log);
+    // Writes the entry of `between`, which shows where the log continues. A queue file has three entries of 20 bytes.
     let address = between.queue_offset.get() * 20;
     let path = format!("/s/consumequeue/kept/0/{:020}", address / 60 * 60);
     let mut queue = left.content(Path::new(&path)).unwrap_or(vec![0; 60]);
@@ -562,6 +566,7 @@ fn a_power_cut_during_the_deletion_of_expired_queues_loses_no_new_message() {
 #[test]
 fn after_a_power_cut_damaged_messages_of_a_deleted_topic_use_no_offset() {
     let config = quiet_config();
+    // Some cut must leave the topic, and some must leave it deleted.
     let mut was_deleted = [false; 2];
     for changes in 0.. {
         let (simulated, disk) = simulated();
@@ -572,7 +577,7 @@ fn after_a_power_cut_damaged_messages_of_a_deleted_topic_use_no_offset() {
         drop(store);
         let path = Path::new("/s/commitlog/00000000000000000000");
         let mut bytes = simulated.content(path).unwrap();
-        bytes[broken.physical_offset.get() as usize + 200] = 0;
+        bytes[broken.physical_offset.get() as usize + IN_BODY] = 0;
         simulated.put(path, bytes);
         let store = open(&config, &disk);
         assert_eq!(store.log_store().next_queue_offset("t", 0), QueueOffset(1));
@@ -608,7 +613,7 @@ fn a_topic_deleted_by_another_broker_that_stopped_cleanly_does_not_come_back() {
     dispatched(&store);
     store.close().unwrap();
     drop(store);
-    // 4.9.8 removes the folders of queues but not that of the topic, and does not change our part of the checkpoint.
+    // 4.9.8 removes the folders of queues but not that of the topic.
     let topic = Path::new("/s/consumequeue/gone");
     for path in simulated.paths().iter().filter(|p| p.starts_with(topic)) {
         disk.remove_file(path).unwrap();
@@ -616,7 +621,7 @@ fn a_topic_deleted_by_another_broker_that_stopped_cleanly_does_not_come_back() {
     disk.remove_folder(&topic.join("0")).unwrap();
     let path = Path::new("/s/checkpoint");
     let mut checkpoint = simulated.content(path).unwrap();
-    checkpoint[7] ^= 1;
+    checkpoint[ROCKETMQ_TIMESTAMP_BYTE] ^= 1;
     simulated.put(path, checkpoint);
     for round in 0..2 {
         let store = open(&config, &disk);

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use minimq_protocol::hash::tags_code;
 use minimq_protocol::message::MessageView;
+use minimq_protocol::sys_flag::message::TRANSACTION_PREPARED;
 use minimq_store::consume_queue::ExtUnit;
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
 use minimq_store::{
@@ -94,12 +95,12 @@ fn a_get_returns_the_status_that_rocketmq_returns() {
             tags_code == Some(self.0)
         }
     }
-    let (result, bodies) = get_with(&store, 0, &mut Tag(97));
+    let (result, bodies) = get_with(&store, 0, &mut Tag(tags_code(Some("a"))));
     assert_eq!(
         (result.status, result.next_begin_offset.get(), bodies),
         (GetStatus::Found, 5, vec!["m3".to_owned()])
     );
-    let (result, bodies) = get_with(&store, 0, &mut Tag(98));
+    let (result, bodies) = get_with(&store, 0, &mut Tag(tags_code(Some("b"))));
     assert_eq!(
         (result.status, result.next_begin_offset.get(), bodies.len()),
         (GetStatus::NoMatchedMessage, 5, 0)
@@ -175,6 +176,7 @@ fn limits_of_count_and_bytes_apply_to_all_but_the_first_message() {
     }
 }
 
+/// Notes each call. A message is noted as `TOPIC/QUEUE NEW_MAX_OFFSET TAGS_CODE PROPERTIES`.
 #[derive(Default)]
 struct Listener {
     waiting: AtomicBool,
@@ -224,7 +226,7 @@ fn the_listener_gets_each_message_when_it_is_readable() {
     append(&store, message("t", 0, b"x", "TAGS\u{1}a"));
     WAIT.until("the listener is called", || received().len() == 1);
     let half = AppendMessage {
-        sys_flag: 0x4,
+        sys_flag: TRANSACTION_PREPARED,
         ..message("t", 0, b"half", "")
     };
     append(&store, half);
@@ -676,23 +678,19 @@ fn a_slave_dispatches_records_that_arrive_in_parts_and_can_start_in_the_middle()
     }
     dispatched(&master);
     let files = master.log().file_list();
-    for (chunk, from) in [(7, 0), (1_000, 0), (333, files[1].1.get())] {
+    let (file_size, second_file) = (files[0].2.get() as usize, files[1].1.get());
+    for (chunk, from) in [(7, 0), (1_000, 0), (333, second_file)] {
         let (_, disk) = simulated();
         let mut config = small_config("/s");
         config.role = minimq_store::StoreRole::Slave;
         let slave = open(&config, &disk);
         let bytes = log_bytes(&master, from);
         // A part ends at the end of a file, as a master sends it.
-        let rest = (files[0].2.get() as usize) - (from as usize % files[0].2.get() as usize);
+        let rest = file_size - (from as usize % file_size);
         let (first, later) = bytes.split_at(rest.min(bytes.len()));
         replicate(&slave, from, first, chunk);
-        for (n, part) in later.chunks(files[0].2.get() as usize).enumerate() {
-            replicate(
-                &slave,
-                from + (rest + n * files[0].2.get() as usize) as i64,
-                part,
-                chunk,
-            );
+        for (n, part) in later.chunks(file_size).enumerate() {
+            replicate(&slave, from + (rest + n * file_size) as i64, part, chunk);
         }
         dispatched(&slave);
         let (ours, theirs) = (

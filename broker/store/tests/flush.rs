@@ -20,8 +20,9 @@ fn sync_config() -> StoreConfig {
     }
 }
 
-/// Makes sure that the first file and its pages are ready. Later appends do not need the disk.
-fn warm(log: &LogStore) -> PhysicalOffset {
+/// Returns the end of the new message. The first call makes the first file and its pages ready, so that later appends
+/// do not need the disk.
+fn append_and_wait_flushed(log: &LogStore) -> PhysicalOffset {
     let end = append_one(log, message("W", 0, b"", "")).unwrap().end();
     assert_eq!(wait_flushed(log, end), FlushOutcome::Flushed);
     end
@@ -31,7 +32,7 @@ fn warm(log: &LogStore) -> PhysicalOffset {
 fn one_sync_answers_many_senders_whose_messages_are_durable() {
     let (raw, disk) = simulated();
     let (log, _) = open(&sync_config(), &disk);
-    let begin = warm(&log);
+    let begin = append_and_wait_flushed(&log);
     raw.hold_syncs(true);
     let (sender, answers) = std::sync::mpsc::channel();
     let wait = |end| {
@@ -124,7 +125,7 @@ fn a_failed_sync_of_the_next_file_also_shuts_the_store() {
         ..sync_config()
     };
     let (log, _) = open(&config, &disk);
-    warm(&log);
+    append_and_wait_flushed(&log);
     WAIT.until("the next file is made", || {
         log.counters().files_made.load(Ordering::Relaxed) == 2
     });
@@ -133,6 +134,7 @@ fn a_failed_sync_of_the_next_file_also_shuts_the_store() {
     raw.fail(Operation::Sync, "00000000000005242880", EIO);
     // That thread syncs only while flushes are small.
     let body = vec![7; 16 << 10];
+    // 280 such messages nearly fill the first file.
     for _ in 0..280 {
         if let Ok(stored) = append_one(&log, message("T", 0, &body, "")) {
             wait_flushed(&log, stored.end());
@@ -190,7 +192,7 @@ fn a_sender_is_told_at_its_time_limit_that_the_sync_is_still_running() {
         ..sync_config()
     };
     let (log, _) = open(&config, &disk);
-    // Not `warm`, whose flush would have to end within the short time limit.
+    // Not `append_and_wait_flushed`, whose flush would have to end within the short time limit.
     append_one(&log, message("W", 0, b"", "")).unwrap();
     log.flush().unwrap();
     raw.hold_syncs(true);
@@ -206,7 +208,7 @@ fn a_sender_is_told_at_its_time_limit_that_the_sync_is_still_running() {
 fn with_sync_flush_dispatch_stops_at_the_flushed_offset() {
     let (raw, disk) = simulated();
     let (log, _) = open(&sync_config(), &disk);
-    let begin = warm(&log);
+    let begin = append_and_wait_flushed(&log);
     raw.hold_syncs(true);
     let mut outcomes = Vec::new();
     assert!(matches!(
@@ -236,7 +238,7 @@ fn the_dispatcher_is_woken_only_when_its_limit_rises() {
         }
     }
     let (log, _) = open(&sync_config(), &simulated().1);
-    let begin = warm(&log);
+    let begin = append_and_wait_flushed(&log);
     // Waits until the flush thread has also sent its notification.
     log.flush().unwrap();
     let wakes = |act: &dyn Fn()| {
@@ -258,7 +260,7 @@ fn the_checkpoint_and_the_log_do_not_wait_for_each_others_syncs() {
     let (raw, disk) = simulated();
     let config = sync_config();
     let (log, _) = open(&config, &disk);
-    warm(&log);
+    append_and_wait_flushed(&log);
     log.checkpoint().set_index_timestamp(77);
     raw.hold_syncs(true);
     append_one(&log, message("T", 0, b"m", "")).unwrap();
@@ -282,12 +284,12 @@ fn the_flush_of_a_small_message_writes_few_pages() {
     config.flush_disk_type = FlushDiskType::SyncFlush;
     config.mapped_file_size_commit_log = 1 << 20;
     let (log, _) = open(&config, &real());
-    warm(&log);
+    append_and_wait_flushed(&log);
     let Some(before) = written_bytes() else {
         return minimq_testkit::skip("this system does not count a thread's writes");
     };
     for _ in 0..MESSAGES {
-        warm(&log);
+        append_and_wait_flushed(&log);
     }
     let per_message = (written_bytes().unwrap() - before) / MESSAGES;
     assert!(

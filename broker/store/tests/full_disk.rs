@@ -55,7 +55,7 @@ fn config(root: &Path) -> StoreConfig {
     }
 }
 
-fn fill(store: &Store, stored: &mut Vec<AppendResult>, body: &[u8]) -> AppendError {
+fn append_until_refused(store: &Store, stored: &mut Vec<AppendResult>, body: &[u8]) -> AppendError {
     loop {
         let mut outcomes = Vec::new();
         store.append_blocking(&[message("T", 0, body, "KEYS\u{1}k")], &mut outcomes);
@@ -66,7 +66,7 @@ fn fill(store: &Store, stored: &mut Vec<AppendResult>, body: &[u8]) -> AppendErr
     }
 }
 
-fn check(store: &Store, stored: &[AppendResult], body: &[u8]) {
+fn assert_readable(store: &Store, stored: &[AppendResult], body: &[u8]) {
     let min = store.log().min_offset();
     for result in stored.iter().filter(|result| result.physical_offset >= min) {
         let read = store
@@ -91,12 +91,13 @@ type Synced = Result<(), Arc<Refusal>>;
 fn fill_again(store: &Store, stored: &mut Vec<AppendResult>, body: &[u8]) -> Synced {
     let (before, gate) = (stored.len(), store.log_store().gate());
     WAIT.until("messages are taken again", || {
-        let _ = fill(store, stored, body);
+        let _ = append_until_refused(store, stored, body);
         stored.len() > before || gate.failure().is_some()
     });
     gate.failure().map_or(Ok(()), Err)
 }
 
+/// Whether a store can be opened while its file system is full.
 #[derive(Clone, Copy, PartialEq)]
 enum OpensFull {
     Yes,
@@ -104,8 +105,8 @@ enum OpensFull {
     No,
 }
 
-/// `root` is on a file system of 64 MiB or more. `ballast` fills its free space or frees it again.
-fn fill_it(
+/// `root` is on a file system of 64 MiB or more. `ballast(true)` takes 10 MiB of it, and `ballast(false)` frees them.
+fn fill_and_free(
     disk: &Arc<dyn Disk>,
     root: &Path,
     opens: OpensFull,
@@ -116,7 +117,7 @@ fn fill_it(
     ballast(true);
     let store =
         Store::open_on(&config(root), Arc::clone(disk), StoreClock::System, |_| {}).unwrap();
-    let refusal = match fill(&store, &mut stored, &body) {
+    let refusal = match append_until_refused(&store, &mut stored, &body) {
         AppendError::NoNextFile(refusal) | AppendError::Refused(refusal) => refusal,
         other => panic!("{other:?}"),
     };
@@ -126,12 +127,12 @@ fn fill_it(
         return Err(store.log_store().gate().failure().unwrap());
     }
     assert!(!refusal.until_restart, "{refusal}");
-    check(&store, &stored, &body);
+    assert_readable(&store, &stored, &body);
 
     // If others free space, messages are accepted again.
     ballast(false);
     fill_again(&store, &mut stored, &body)?;
-    check(&store, &stored, &body);
+    assert_readable(&store, &stored, &body);
 
     // Deleting the oldest log file also frees space.
     let (deleted, _) = store.log().delete_oldest_file().unwrap().unwrap();
@@ -145,7 +146,7 @@ fn fill_it(
     WAIT.until("the messages are in their queue", || {
         store.dispatcher().position() >= store.log().max_offset() || lacks_room()
     });
-    check(&store, &stored, &body);
+    assert_readable(&store, &stored, &body);
     drop(store);
 
     // After a crash, the full store can be opened and has all messages.
@@ -160,7 +161,7 @@ fn fill_it(
     }
     let store =
         Store::open_on(&config(root), Arc::clone(disk), StoreClock::System, |_| {}).unwrap();
-    check(&store, &stored, &body);
+    assert_readable(&store, &stored, &body);
     assert_eq!(store.reader().max_offset("T", 0).get(), stored.len() as i64);
     assert!(store.log().delete_oldest_file().unwrap().is_some());
     WAIT.until("a message is taken", || {
@@ -174,7 +175,7 @@ fn fill_it(
 
 fn fill_mount(mount: &Mount, opens: OpensFull) -> Synced {
     let ballast = mount.path().join("ballast");
-    fill_it(
+    fill_and_free(
         &(Arc::new(RealDisk) as Arc<dyn Disk>),
         &mount.path().join("store"),
         opens,
@@ -196,7 +197,7 @@ fn a_store_on_a_full_file_system_refuses_messages_and_loses_none() {
     minimq_testkit::skip("no right to mount a tmpfs, so only the simulated disk is filled");
     let disk = SimulatedDisk::new();
     let handle = disk.clone();
-    fill_it(
+    fill_and_free(
         &(Arc::new(disk) as Arc<dyn Disk>),
         Path::new("/s"),
         OpensFull::Yes,

@@ -3,12 +3,16 @@
 
 use std::path::Path;
 
-use minimq_protocol::message::{RecordFields, Verdict, VerifyBody, check};
+use minimq_protocol::message::{BLANK_LEN, RecordFields, Verdict, VerifyBody, check};
 use minimq_store::{LogRead, PhysicalOffset};
 
 use crate::support::{
     NotedQueues, append_one, golden, golden_config, manifest, message, open, open_with, real,
 };
+
+/// How many records the recorded store `killed` has. The stores `torn-*` are damaged copies of it.
+const KILLED_RECORDS: usize = 666;
+const LAST_RECORD_AT: i64 = 321_662;
 
 /// All records in a manifest: `[offset, size, topic, queue, queue offset]`.
 fn rows(manifest: &serde_json::Value) -> Vec<(i64, i64, String, i64, i64)> {
@@ -53,7 +57,7 @@ fn found(queues: &NotedQueues) -> Vec<(i64, i64, String, i64, i64)> {
         .collect()
 }
 
-/// Opens a damaged recorded store. Also returns the records that the queues received.
+/// Opens a recorded store. Also returns the records that the queues received.
 fn open_golden(name: &str, folder: &Path) -> (minimq_store::LogStore, NotedQueues) {
     let root = golden(name, folder);
     open(&golden_config(&root), &real())
@@ -120,7 +124,7 @@ fn every_record_of_a_killed_store_is_found() {
         log.log().max_offset().get(),
         manifest["maxPhyOffset"].as_i64().unwrap()
     );
-    assert_continues(log, folder.path(), 666);
+    assert_continues(log, folder.path(), KILLED_RECORDS);
 }
 
 #[test]
@@ -160,7 +164,7 @@ fn stored_bytes_equal_the_recorded_ones() {
 
 #[test]
 fn a_torn_last_record_is_cut_and_reported_and_its_offset_is_reused() {
-    for (name, lost) in [("torn-cut", 321_662), ("torn-props", 321_662)] {
+    for (name, lost) in [("torn-cut", LAST_RECORD_AT), ("torn-props", LAST_RECORD_AT)] {
         let folder = tempfile::tempdir().unwrap();
         let (log, queues) = open_golden(name, folder.path());
         let expected: Vec<_> = rows(&manifest("killed"))
@@ -172,7 +176,7 @@ fn a_torn_last_record_is_cut_and_reported_and_its_offset_is_reused() {
         let cut = log.report().cut.clone().unwrap();
         assert_eq!(cut.at.get(), lost, "{cut:?}");
         assert_eq!(log.next_queue_offset("StoreA", 1).get(), 100);
-        assert_continues(log, folder.path(), 665);
+        assert_continues(log, folder.path(), KILLED_RECORDS - 1);
     }
 }
 
@@ -209,7 +213,7 @@ fn a_flipped_bit_loses_one_record_which_keeps_its_offset() {
             .map(|noted| noted.queue_offset)
             .collect();
         assert_eq!(noted, [record.queue_offset.get()]);
-        assert_continues(log, folder.path(), 665);
+        assert_continues(log, folder.path(), KILLED_RECORDS - 1);
         assert!(folder.path().join("store/damaged").exists());
     }
 }
@@ -220,7 +224,7 @@ fn a_truncated_log_file_is_extended_and_nothing_is_lost() {
     let (log, queues) = open_golden("torn-short", folder.path());
     assert_eq!(found(&queues), rows(&manifest("killed")));
     assert_eq!(log.report().extended.len(), 1);
-    assert_continues(log, folder.path(), 666);
+    assert_continues(log, folder.path(), KILLED_RECORDS);
 }
 
 #[test]
@@ -272,7 +276,7 @@ fn after_a_damaged_head_the_log_continues_at_the_next_record_with_a_queue_entry(
     assert_eq!(log.report().damaged[0].to.get(), rows[index + 1].0);
     drop(log);
 
-    // Without both, a search finds the next record.
+    // Without queues and without the list of damage, a search finds the next record.
     std::fs::remove_file(root.join("damaged")).unwrap();
     let mut queues = NotedQueues::default();
     std::fs::write(root.join("abort"), b"").unwrap();
@@ -281,7 +285,7 @@ fn after_a_damaged_head_the_log_continues_at_the_next_record_with_a_queue_entry(
     assert_eq!(log.report().damaged[0].to.get(), rows[index + 1].0);
 }
 
-struct Again {
+struct Recorded {
     fields: RecordFields<'static>,
     at: i64,
 }
@@ -304,14 +308,14 @@ fn appending_the_recorded_messages_again_gives_the_recorded_bytes_and_a_seal() {
                 .collect()
         };
         let bytes: &'static [u8] = Box::leak(recorded.concat().into_boxed_slice());
-        let again: Vec<Again> = rows(&manifest)
+        let again: Vec<Recorded> = rows(&manifest)
             .into_iter()
             .map(|(at, ..)| {
                 let record =
                     minimq_protocol::message::RecordRef::parse_slice(&bytes[at as usize..])
                         .unwrap();
                 let record: &'static _ = Box::leak(Box::new(record));
-                Again {
+                Recorded {
                     fields: record.fields(),
                     at,
                 }
@@ -330,7 +334,7 @@ fn appending_the_recorded_messages_again_gives_the_recorded_bytes_and_a_seal() {
         )
         .unwrap();
         let mut end = 0;
-        for Again { fields, at } in &again {
+        for Recorded { fields, at } in &again {
             time.store(fields.store_timestamp, std::sync::atomic::Ordering::Release);
             let message = minimq_store::AppendMessage {
                 topic: fields.topic,
@@ -349,7 +353,7 @@ fn appending_the_recorded_messages_again_gives_the_recorded_bytes_and_a_seal() {
             };
             let result = append_one(&log, message).unwrap();
             let size = fields.encoded_len() + fields.seal_len(usize::MAX);
-            if end % 65_536 + size + 8 > 65_536 {
+            if end % 65_536 + size + BLANK_LEN > 65_536 {
                 end = usize::next_multiple_of(end, 65_536);
             }
             assert_eq!(

@@ -107,6 +107,7 @@ fn check_queues(store: &Store, manifest: &Value) {
         for entry in expected {
             let ours = queue.entry(number(&entry[0])).unwrap().unwrap();
             let unit = queue.ext_unit(ours.tags_code, Blocking::Allowed).unwrap();
+            // Column 4 is the entry's extension unit. If there is one, it has the real tags code.
             let wanted = if entry[4].is_null() {
                 &entry[3]
             } else {
@@ -313,6 +314,7 @@ fn a_missing_or_invalid_checkpoint_loses_nothing() {
     let contents: [Option<Vec<u8>>; 3] = [
         None,
         Some(vec![0; 4096]),
+        // Three timestamps in the far future.
         Some([[0x10_u8, 0, 0, 0, 0, 0, 0, 0]; 3].concat()),
     ];
     for content in contents {

@@ -112,7 +112,7 @@ fn run_and_kill(root: &Path, round: u32, after: Duration) -> Vec<(i64, Acknowled
         .unwrap();
     let mut out = BufReader::new(child.stdout.take().unwrap());
     let (sender, begun) = std::sync::mpsc::channel();
-    *FIRST.lock().unwrap() = Some(sender);
+    *ON_FIRST_ACKNOWLEDGEMENT.lock().unwrap() = Some(sender);
     let reader = std::thread::spawn(move || {
         let (mut acknowledged, mut line) = (Vec::new(), String::new());
         let mut first = true;
@@ -121,7 +121,11 @@ fn run_and_kill(root: &Path, round: u32, after: Duration) -> Vec<(i64, Acknowled
             line.clear();
             if first && !acknowledged.is_empty() {
                 first = false;
-                FIRST.lock().unwrap().take().map(|sender| sender.send(()));
+                ON_FIRST_ACKNOWLEDGEMENT
+                    .lock()
+                    .unwrap()
+                    .take()
+                    .map(|sender| sender.send(()));
             }
         }
         acknowledged
@@ -134,7 +138,7 @@ fn run_and_kill(root: &Path, round: u32, after: Duration) -> Vec<(i64, Acknowled
     reader.join().unwrap()
 }
 
-static FIRST: Mutex<Option<std::sync::mpsc::Sender<()>>> = Mutex::new(None);
+static ON_FIRST_ACKNOWLEDGEMENT: Mutex<Option<std::sync::mpsc::Sender<()>>> = Mutex::new(None);
 
 #[test]
 #[ignore = "a soak; .ci/run runs it"]

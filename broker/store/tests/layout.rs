@@ -56,7 +56,7 @@ fn open(root: &Path) -> Store {
 }
 
 /// Appends messages at the times `STORED`, `STORED` + 1000 and so on, flushes everything and stops without closing.
-fn written(root: &Path, messages: &[AppendMessage<'_>]) {
+fn write_store(root: &Path, messages: &[AppendMessage<'_>]) {
     let (clock, time) = StoreClock::manual(STORED);
     let store = Store::open_on(&config(root), Arc::new(RealDisk), clock, |_| {}).unwrap();
     store.set_filter_bits(Some(Arc::new(Bits)));
@@ -101,12 +101,14 @@ fn messages() -> Vec<AppendMessage<'static>> {
 }
 
 const SEAL: usize = 20;
+// The lengths of the records of `messages`. IPv6 adds 12 bytes to each of the two hosts.
 const FIRST: usize = 75 + 8 + 8 + 5 + 9 + PROPERTIES.len() + 1 + SEAL;
 const SECOND: usize = FIRST + 24;
 const LARGE: usize = 91 + 5 + 1024 + SEAL;
 
 /// Checks a record as the README's table lays it out, with host fields of `b` and `s` bytes.
 fn check_record(bytes: &[u8], at: usize, number: i64, sys_flag: i64, (b, s): (usize, usize)) {
+    // The lengths of body, topic and properties.
     let (n, t, p) = (5, "TopicTest".len(), PROPERTIES.len() + 1 + SEAL);
     let record = &bytes[at..at + 75 + b + s + n + t + p];
     assert_eq!(i32_at(record, 0), record.len() as i64, "totalSize");
@@ -150,11 +152,12 @@ fn check_record(bytes: &[u8], at: usize, number: i64, sys_flag: i64, (b, s): (us
 #[test]
 fn records_and_the_end_mark_of_the_commit_log() {
     let folder = tempfile::tempdir().unwrap();
-    written(folder.path(), &messages());
+    write_store(folder.path(), &messages());
     let file = read(folder.path(), "commitlog/00000000000000000000");
     check_record(&file, 0, 0, 0x8, (8, 8));
     assert_eq!(file[48..52], [127, 0, 0, 1], "bornHost");
     assert_eq!(file[64..68], [10, 11, 12, 13], "storeHost");
+    // The store adds the flags 0x10 and 0x20 for the two IPv6 hosts.
     check_record(&file, FIRST, 1, 0x38, (20, 20));
     let ipv6 = &file[FIRST..];
     assert_eq!(ipv6[48..52], [0x20, 0x01, 0x0d, 0xb8], "bornHost");
@@ -174,7 +177,7 @@ fn records_and_the_end_mark_of_the_commit_log() {
 #[test]
 fn queue_entries_and_extension_units() {
     let folder = tempfile::tempdir().unwrap();
-    written(folder.path(), &messages());
+    write_store(folder.path(), &messages());
     let queue = read(
         folder.path(),
         "consumequeue/TopicTest/3/00000000000000000000",
@@ -184,6 +187,7 @@ fn queue_entries_and_extension_units() {
         "consumequeue_ext/TopicTest/3/00000000000000000000",
     );
     assert_eq!((queue.len(), units.len()), (400, 40_000));
+    // Java's hash of "TagA".
     let tags_code = 2_598_919;
     for (index, (at, len)) in [(0, FIRST), (FIRST, SECOND)].into_iter().enumerate() {
         let entry = &queue[20 * index..];
@@ -204,7 +208,7 @@ fn queue_entries_and_extension_units() {
 #[test]
 fn header_slots_and_entries_of_the_index() {
     let folder = tempfile::tempdir().unwrap();
-    written(folder.path(), &messages());
+    write_store(folder.path(), &messages());
     let names: Vec<_> = std::fs::read_dir(folder.path().join("index"))
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
@@ -243,7 +247,7 @@ fn header_slots_and_entries_of_the_index() {
 #[test]
 fn checkpoint_abort_lock_and_the_list_of_queues() {
     let folder = tempfile::tempdir().unwrap();
-    written(folder.path(), &messages());
+    write_store(folder.path(), &messages());
     let file = read(folder.path(), "checkpoint");
     assert_eq!(file.len(), 4096);
     let (last, end) = (STORED + 3000, 2048 + LARGE as i64);
@@ -295,7 +299,7 @@ fn queue_line(root: &Path, topic: &str, id: i32) -> String {
 #[test]
 fn deleted_topics_in_the_list_of_queues() {
     let folder = tempfile::tempdir().unwrap();
-    written(folder.path(), &messages());
+    write_store(folder.path(), &messages());
     let store = open(folder.path());
     let end = store.log().max_offset();
     store.delete_topic("Large").unwrap();
@@ -308,12 +312,13 @@ fn deleted_topics_in_the_list_of_queues() {
 #[test]
 fn the_list_of_damaged_parts() {
     let folder = tempfile::tempdir().unwrap();
-    written(folder.path(), &messages());
+    write_store(folder.path(), &messages());
     let path = folder.path().join("commitlog/00000000000000000000");
     let mut file = std::fs::read(&path).unwrap();
     // Damages the body of the first record and the head of the third one.
-    file[88] ^= 1;
-    file[FIRST + SECOND..][..88].fill(0);
+    let head_len = 88;
+    file[head_len] ^= 1;
+    file[FIRST + SECOND..][..head_len].fill(0);
     std::fs::write(&path, file).unwrap();
     drop(open(folder.path()));
     let text = String::from_utf8(read(folder.path(), "damaged")).unwrap();

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use minimq_protocol::message::{MessageView, SEAL_LEN};
+use minimq_protocol::message::{BLANK_LEN, MIN_RECORD_LEN, MessageView, SEAL_LEN};
+use minimq_protocol::sys_flag::message::{
+    TRANSACTION_COMMIT, TRANSACTION_PREPARED, TRANSACTION_ROLLBACK,
+};
 use minimq_store::io::Disk;
 use minimq_store::{
     AppendError, AppendOutcome, LogRead, LogStore, PhysicalOffset, ReplicaAppended, StoreClock,
@@ -15,6 +18,9 @@ use minimq_store::{
 use crate::support::store::WAIT;
 use crate::support::store::{LONG, simulated};
 use crate::support::{NotedQueues, append_one, message, open, open_with, real, small_config};
+
+/// The bytes of a record of topic T besides its body, properties and seal.
+const OVERHEAD: usize = MIN_RECORD_LEN + "T".len();
 
 fn record(log: &LogStore, at: PhysicalOffset, size: i32) -> MessageView {
     match log.log().read(at, size as usize, true).unwrap() {
@@ -100,7 +106,7 @@ fn records_are_adjacent_and_an_end_mark_follows_the_last_one_that_fits() {
         .map(|_| append_one(&log, message("T", 0, &body, "")).unwrap())
         .collect();
     // 5112 bytes each: three of them fit into a file of 16384 bytes.
-    let size = 91 + 5000 + 1 + SEAL_LEN;
+    let size = OVERHEAD + 5000 + SEAL_LEN;
     for (index, result) in results.iter().enumerate() {
         let expected = (index / 3 * 16_384 + index % 3 * size) as i64;
         assert_eq!(
@@ -138,9 +144,9 @@ fn records_are_adjacent_and_an_end_mark_follows_the_last_one_that_fits() {
 fn a_record_fits_if_exactly_the_end_mark_is_left() {
     let (_, disk) = simulated();
     let (log, _) = open(&small_config("/s"), &disk);
-    let body_len = |record: usize| record - 92 - SEAL_LEN;
-    let exact = vec![1; body_len(16_384 / 2 - 4)];
-    let longer = vec![2; body_len(16_384 / 2 - 3)];
+    let body_len = |record: usize| record - OVERHEAD - SEAL_LEN;
+    let exact = vec![1; body_len((16_384 - BLANK_LEN) / 2)];
+    let longer = vec![2; body_len((16_384 - BLANK_LEN) / 2 + 1)];
     for _ in 0..2 {
         append_one(&log, message("T", 0, &exact, "")).unwrap();
     }
@@ -163,7 +169,7 @@ fn invalid_messages_are_refused_with_the_reason_and_use_no_offset() {
         ..small_config("/s")
     });
     let long = vec![0; 100_001];
-    let larger_than_file = vec![0; 16_384 - 92 - 8 + 1];
+    let larger_than_file = vec![0; 16_384 - OVERHEAD - BLANK_LEN + 1];
     let long_topic = "t".repeat(128);
     let properties = format!("a\u{1}{}", "x".repeat(32_766));
     let cases: Vec<(AppendOutcome, AppendError)> = vec![
@@ -291,9 +297,9 @@ fn half_messages_and_rollbacks_use_no_queue_offset() {
     assert_eq!(
         [
             offset(0, 0),
-            offset(0x4, 0),
-            offset(0x8, 77),
-            offset(0xC, 77),
+            offset(TRANSACTION_PREPARED, 0),
+            offset(TRANSACTION_COMMIT, 77),
+            offset(TRANSACTION_ROLLBACK, 77),
             offset(0, 0)
         ],
         [0, 0, 1, 0, 2]

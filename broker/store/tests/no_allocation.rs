@@ -80,11 +80,11 @@ fn an_entry_with_a_wrong_length_is_corrected_without_a_large_allocation() {
     }
     dispatched(&store);
     store.flush_queues().unwrap();
-    // The position of the length in the entries of the first file.
     let path = folder.path().join(format!("consumequeue/t/0/{:020}", 0));
     let mut bytes = std::fs::read(&path).unwrap();
     let wrong = [(3, i32::MAX), (5, i32::MAX / 2), (7, 16 * 1024), (9, -7)];
     for (number, len) in wrong {
+        // An entry has 20 bytes, and the record's length follows the 8 of its log offset.
         bytes[number * 20 + 8..][..4].copy_from_slice(&len.to_be_bytes());
     }
     std::fs::write(&path, bytes).unwrap();

@@ -44,13 +44,14 @@ fn body(queue_id: i32) -> String {
     format!("{queue_id:1500}")
 }
 
+/// Appends one message to each of so many queues.
 fn fill(store: &Store, queues: i32) {
     for queue_id in 0..queues {
         append(store, message("T", queue_id, body(queue_id).as_bytes(), ""));
     }
 }
 
-fn check(store: &Store, queues: i32) {
+fn assert_filled(store: &Store, queues: i32) {
     dispatched(store);
     for queue_id in 0..queues {
         assert_eq!(bodies(store, "T", queue_id), [body(queue_id)]);
@@ -69,7 +70,7 @@ fn three_stores_serve_stop_and_start(limit: u64, queues: i32) {
             if is_new {
                 fill(store, queues);
             }
-            check(store, queues);
+            assert_filled(store, queues);
             store.flush_queues().unwrap();
             assert_eq!(store.log().file_list().len(), queues as usize / 2);
         }
@@ -158,7 +159,7 @@ fn closed_files_survive_a_power_cut_after_a_flush() {
     fill(&store, 30);
     store.log_store().flush().unwrap();
     let left: Arc<dyn Disk> = Arc::new(disk_with_file_limit(&disk.cut(|| false), 8));
-    check(&open(&config(Path::new("/s")), &left), 30);
+    assert_filled(&open(&config(Path::new("/s")), &left), 30);
 }
 
 #[test]

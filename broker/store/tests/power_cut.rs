@@ -57,8 +57,8 @@ enum Work {
     Close,
     /// A start after the process was killed.
     Start,
-    /// Cuts this many messages off the end of the log, as a slave does if its log differs from its master's, and stops
-    /// cleanly.
+    /// Cuts one message and this many more off the end of the log, as a slave does if its log differs from its
+    /// master's, and stops cleanly.
     CutLog(usize),
 }
 
@@ -78,6 +78,7 @@ struct Kept(u64, u8);
 
 impl Kept {
     const NOTHING: Self = Self(0, 0);
+    const EVERYTHING: Self = Self(1, 4);
 }
 
 fn messages(most: usize) -> impl Strategy<Value = Messages> {
@@ -338,7 +339,7 @@ impl World {
             .for_each(|stored| stored.acknowledged = true);
     }
 
-    fn dispatched(&self) {
+    fn wait_dispatched(&self) {
         let limit = self.store().log().dispatch_limit();
         assert!(self.store().dispatcher().wait_for(limit, LONG));
     }
@@ -389,7 +390,7 @@ impl World {
     fn interrupt(&mut self, work: &Work, when: &Interruption) {
         match work {
             Work::Start => self.kill(),
-            Work::FlushQueues | Work::Close | Work::CutLog(_) => self.dispatched(),
+            Work::FlushQueues | Work::Close | Work::CutLog(_) => self.wait_dispatched(),
             _ => {}
         }
         let next = |queue: &(usize, i32)| {
@@ -428,15 +429,15 @@ impl World {
             self.disk.fail_power_before(0);
             self.kill();
         }
-        let mut anew = BTreeSet::new();
+        let mut restarted_queues = BTreeSet::new();
         let mut sent = std::mem::take(&mut *sent.lock());
         for stored in &mut sent {
             let queue = (stored.topic, stored.queue_id);
             if stored.result.queue_offset.get() < next[&queue] {
-                anew.insert(queue);
+                restarted_queues.insert(queue);
             }
             if matches!(work, Work::DeleteTopic(topic) if *topic == stored.topic)
-                && !anew.contains(&queue)
+                && !restarted_queues.contains(&queue)
             {
                 stored.doubt = Doubt::Meanwhile;
             }
@@ -463,6 +464,7 @@ impl World {
         self.fresh.insert(topic);
     }
 
+    /// Cuts the power, starts and checks the store, appends a message each to TopicA/0 and TopicB/1, and checks again.
     fn cut(&mut self, Kept(seed, kept): Kept) {
         let mut random = seed | 1;
         self.disk = self.disk.cut(|| {
@@ -482,7 +484,7 @@ impl World {
         match event {
             Event::Append(messages) => self.append(messages),
             Event::WaitFlushed => self.wait_flushed(),
-            Event::Dispatched => self.dispatched(),
+            Event::Dispatched => self.wait_dispatched(),
             Event::Do(work) => {
                 self.work(work).unwrap();
                 if let Work::DeleteTopic(topic) = work {
@@ -543,6 +545,7 @@ impl World {
                 stored.acknowledged &= stored.result.physical_offset.get() >= min
             });
         }
+        // The start of the log may have moved either way, so `stored` and `cleaned` are divided at `min` again.
         let mut below = std::mem::take(&mut self.stored);
         let mut stored_all = below.split_off(&min);
         below.append(&mut self.cleaned);
@@ -783,9 +786,10 @@ fn a_log_can_be_cut_at_a_message_whose_file_was_deleted() {
         Event::Interrupted(
             Work::CutLog(5),
             Interruption {
+                // More changes than the work makes, so the power fails after it.
                 changes: 1_000,
                 sent: (1_000, vec![]),
-                kept: Kept(1, 4),
+                kept: Kept::EVERYTHING,
             },
         ),
     ];
@@ -797,7 +801,7 @@ fn world_that_is_about_to_truncate(setup: Setup) -> World {
     let mut world = World::new(FlushDiskType::SyncFlush, setup);
     world.append(&vec![(0, 0, 500); 10]);
     world.wait_flushed();
-    world.dispatched();
+    world.wait_dispatched();
     world.work(&Work::CutLog(7)).unwrap();
     world.kill();
     world
@@ -868,7 +872,7 @@ fn messages_in_the_place_of_lost_ones_are_not_taken_for_those_of_a_deleted_topic
     world.happen(&Event::Reopen);
     // The checkpoint covers the entry of a message that the cut then takes.
     world.append(&vec![(2, 0, 1_000)]);
-    world.dispatched();
+    world.wait_dispatched();
     world.work(&Work::FlushQueues).unwrap();
     world.happen(&Event::Cut(Kept::NOTHING));
     world.happen(&Event::Kill);

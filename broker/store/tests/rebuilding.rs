@@ -54,7 +54,7 @@ fn edit(disk: &SimulatedDisk, path: &Path, change: impl FnOnce(&mut [u8])) {
     disk.open(path).unwrap().write_all_at(&bytes, 0).unwrap();
 }
 
-/// Changes an entry of T/0.
+/// Changes an entry of T/0. Its bytes 0..8 are the log offset, 8..12 the size, and 12..20 the tags code.
 fn edit_entry(disk: &SimulatedDisk, offset: usize, change: impl FnOnce(&mut [u8])) {
     edit(disk, &queue_file("T/0", offset), |file| {
         change(&mut file[offset % 20 * 20..][..20])
@@ -101,6 +101,7 @@ impl Scene {
         .after(When::Stopped, |_| {})
     }
 
+    /// Flushes everything and applies `harm`. Unless `when` is `Running`, the store is down meanwhile.
     fn after(mut self, when: When, harm: impl FnOnce(&SimulatedDisk)) -> Self {
         do_background_work(&self.store, true).unwrap();
         match when {
@@ -214,6 +215,7 @@ fn zeros_that_begin_in_a_tags_code_hide_no_message_from_a_filter() {
     }
     for is_read_without_filter_first in [false, true] {
         let scene = Scene::new().after(When::Running, |disk| {
+            // From the middle of entry 5's tags code on.
             edit(disk, &queue_file("T/0", 0), |file| {
                 file[5 * 20 + 16..].fill(0)
             })
@@ -346,7 +348,8 @@ fn the_scrub_reaches_damage_although_the_store_restarts_after_each_step() {
 #[test]
 fn the_scrub_rebuilds_a_damaged_index() {
     let mut scene = Scene::new();
-    // The header's times and count, a slot, and each field of an entry. `None` deletes the file.
+    // The header's times (3, 11) and count (39), a slot (43), and each field of an entry (183 to 199). `None` deletes
+    // the file.
     for byte in [3, 11, 39, 43, 183, 191, 195, 199]
         .map(Some)
         .into_iter()

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_protocol::message::MessageView;
+use minimq_protocol::message::{MessageView, PHYSICAL_OFFSET_AT};
 use minimq_store::internal::{self, Patch};
 use minimq_store::io::{Disk, Operation, RealDisk, SimulatedDisk};
 use minimq_store::{
@@ -162,6 +162,7 @@ fn with_sync_flush_records_behind_damage_that_looks_torn_are_put_aside_and_repor
                 .log_store()
                 .update_epochs(|own| own.intact = true)
                 .unwrap();
+            // The body of zeros looks like a sector that was never written.
             [0, 2].map(|byte| append(store, "New", 0, &[byte; 1_200]))
         });
         let at = damaged.physical_offset.get();
@@ -194,6 +195,8 @@ fn the_zeros_with_which_a_size_begins_are_no_unwritten_sector() {
     let (mut config, _) = cases_store(folder.path());
     config.flush_disk_type = FlushDiskType::SyncFlush;
     let [damaged, last] = crash_before_flush(&config, |store| {
+        // The filler makes the next record begin two bytes before the end of a sector of 512 bytes. That sector then
+        // holds only the high bytes of its size, which are zeros.
         let first = append(store, "New", 0, b"x");
         let next_end = 2 * first.end().get() - first.physical_offset.get();
         let filler = vec![1; 1 + (510 - next_end).rem_euclid(512) as usize];
@@ -209,8 +212,13 @@ fn the_zeros_with_which_a_size_begins_are_no_unwritten_sector() {
 
 #[test]
 fn a_last_record_with_a_torn_body_or_properties_is_cut_and_its_offsets_are_reused() {
+    let body_at: usize = 88;
+    // After the body come the topic with its length, and the length of the properties.
+    let properties_at = body_at + "the body of c4".len() + 1 + "ST2".len() + 2;
+    let in_body = body_at as i64 + 10;
+    let in_properties = (properties_at + PROPERTIES.len()) as i64 - 17;
     for abort in [false, true] {
-        for torn_at in [88 + 10, 88 + 17 + 1 + 3 + 2 + PROPERTIES.len() as i64 - 20] {
+        for torn_at in [in_body, in_properties] {
             let folder = tempfile::tempdir().unwrap();
             let (config, last) = cases_store(folder.path());
             damage(
@@ -310,9 +318,8 @@ fn a_damaged_record_in_the_middle_is_never_served_also_after_clean_restarts() {
     let folder = tempfile::tempdir().unwrap();
     let (config, last) = cases_store(folder.path());
     let victim = last[2];
-    damage(folder.path(), victim.physical_offset.get() + 90, |bytes| {
-        bytes[0] ^= 4
-    });
+    let in_body = victim.physical_offset.get() + 90;
+    damage(folder.path(), in_body, |bytes| bytes[0] ^= 4);
     set_abort(folder.path(), true);
     let without: Vec<_> = expected("the body of c", 5)
         .into_iter()
@@ -377,11 +384,11 @@ fn old_records_after_an_end_that_was_moved_back_are_ignored() {
     drop(store);
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[end.get() as usize..].copy_from_slice(&stale[end.get() as usize..]);
-    // The last new record must end where an old one starts, so the old records are moved.
+    // An old record must start where the last new one ends, so one is moved there.
     let moved = end.get();
     let mut record =
         stale[old[1].physical_offset.get() as usize..old[1].end().get() as usize].to_vec();
-    record[28..36].copy_from_slice(&moved.to_be_bytes());
+    record[PHYSICAL_OFFSET_AT..PHYSICAL_OFFSET_AT + 8].copy_from_slice(&moved.to_be_bytes());
     bytes[moved as usize..moved as usize + record.len()].copy_from_slice(&record);
     std::fs::write(&path, bytes).unwrap();
     let store = open(&config);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::task::{Wake, Waker};
 
 use minimq_protocol::message::{BODY_CRC_AT, PHYSICAL_OFFSET_AT};
+use minimq_protocol::sys_flag::message::TRANSACTION_PREPARED;
 use minimq_store::io::{Disk, SimulatedDisk};
 use minimq_store::{
     Appended, PhysicalOffset, ReplicaError, Store, StoreClock, StoreConfig, StoreError, StoreRole,
@@ -26,7 +27,7 @@ fn master() -> Store {
         let body = vec![b'a' + (n % 26) as u8; n * 37 % 3_000];
         let mut message = message(TOPICS[n % 2], n as i32 % 3, &body, "KEYS\u{1}k");
         // Some messages are prepared ones, which have no queue offset.
-        message.sys_flag = if n % 7 == 0 { 0x4 } else { 0 };
+        message.sys_flag = if n % 7 == 0 { TRANSACTION_PREPARED } else { 0 };
         append(&store, message);
     }
     store
@@ -210,16 +211,16 @@ fn who_copies_the_log_is_woken_by_every_kind_of_append() {
     let store = open(&small_config("/m"), &simulated().1);
     let (sender, woken) = std::sync::mpsc::channel();
     let waker = Waker::from(Arc::new(Woken(sender)));
-    let look = || {
+    let register_and_poll = || {
         let end = store.log().max_offset();
         let extended = || store.log().max_offset() > end;
         store.log().extended().poll(&waker, extended)
     };
-    assert!(!look());
+    assert!(!register_and_poll());
     append(&store, message("A", 0, b"m", ""));
     woken.recv_timeout(LONG).unwrap();
 
-    assert!(!look());
+    assert!(!register_and_poll());
     let mut outcomes = Vec::new();
     let appended = store
         .log_store()
@@ -230,9 +231,9 @@ fn who_copies_the_log_is_woken_by_every_kind_of_append() {
     woken.recv_timeout(LONG).unwrap();
 }
 
-/// A copy that was a master for a while, and its master, which went on by itself: their logs are equal up to the
-/// offset. Nobody uses the copy's disk.
-fn apart() -> (SimulatedDisk, Store, PhysicalOffset) {
+/// Returns the disk of a closed copy, its master, and the offset from which their logs differ, because both have
+/// appended messages of their own.
+fn diverged_copy() -> (SimulatedDisk, Store, PhysicalOffset) {
     let master = master();
     let (disk, shared) = simulated();
     let copy = open(&copy_config(), &shared);
@@ -301,7 +302,7 @@ fn at_every_power_cut(
 
 #[test]
 fn a_log_that_differs_from_its_masters_is_cut_and_follows_it_after_any_power_cut() {
-    let (disk, master, point) = apart();
+    let (disk, master, point) = diverged_copy();
     let lost = log_bytes(&after_cut(&disk, 0).1, point.get());
     let cut = |copy: &Store| copy.log_store().cut(point).map(drop);
     at_every_power_cut(&disk, cut, |disk, mut copy| {
@@ -329,11 +330,12 @@ fn a_log_that_differs_from_its_masters_is_cut_and_follows_it_after_any_power_cut
 
 #[test]
 fn a_copy_whose_messages_its_master_has_deleted_starts_empty_after_any_power_cut() {
-    let (disk, master, _) = apart();
+    let (disk, master, _) = diverged_copy();
     let begin_anew = |copy: &Store| copy.log_store().begin_anew();
     let from = master.log().file_list()[3].1;
     let bytes = log_bytes(&master, from.get());
     at_every_power_cut(&disk, begin_anew, |disk, mut copy| {
+        // A log without files has a negative start.
         if copy.log().min_offset().get() >= 0 {
             begin_anew(&copy).unwrap();
             copy.close().unwrap();
@@ -351,7 +353,7 @@ fn a_copy_whose_messages_its_master_has_deleted_starts_empty_after_any_power_cut
 
 #[test]
 fn without_room_for_a_copy_the_log_is_not_cut() {
-    let (disk, _, point) = apart();
+    let (disk, _, point) = diverged_copy();
     let (disk, copy) = after_cut(&disk, 0);
     let end = copy.log().max_offset();
     // The disk must be too small even if the store deletes files meanwhile.

@@ -15,6 +15,10 @@ use crate::support::store::{LONG, append, wait_for_spare_after};
 use crate::support::{message, small_config};
 
 const HOUR: i64 = 3_600_000;
+/// One more than the default of `fileReservedTime`.
+const EXPIRED_AGE_HOURS: i64 = 73;
+/// The default of `deleteWhen`.
+const DELETE_HOUR: i8 = 4;
 
 /// Creates a store with three full log files and a fourth one, and returns it with its clock.
 fn store(config: &StoreConfig) -> (Store, Arc<AtomicI64>) {
@@ -78,19 +82,19 @@ fn expired_files_are_deleted_at_the_set_hour_with_their_queues_and_index() {
     let config = config("/s".as_ref());
     let (store, time) = store_on(&config, Arc::clone(&disk) as Arc<dyn Disk>);
     let (max, files) = (store.reader().max_offset("t", 0), store.log().file_list());
-    move_to(&time, 0, 4);
+    move_to(&time, 0, DELETE_HOUR);
     assert_eq!(
         store.cleaner().round().log_files,
         0,
         "the hour, but not old enough"
     );
-    move_to(&time, 73, 5);
+    move_to(&time, EXPIRED_AGE_HOURS, DELETE_HOUR + 1);
     assert_eq!(
         store.cleaner().round().log_files,
         0,
         "old enough, but not the hour"
     );
-    move_to(&time, 73, 4);
+    move_to(&time, EXPIRED_AGE_HOURS, DELETE_HOUR);
     let report = store.cleaner().round();
     assert_eq!(report.log_files, 3, "all but the last");
     assert!(
@@ -147,7 +151,7 @@ fn expired_files_are_deleted_at_the_set_hour_with_their_queues_and_index() {
 fn an_administrator_may_have_expired_files_deleted_at_once() {
     let folder = tempfile::tempdir().unwrap();
     let (store, time) = store(&config(folder.path()));
-    move_to(&time, 73, 12);
+    move_to(&time, EXPIRED_AGE_HOURS, 12);
     store.cleaner().clean_now();
     assert_eq!(store.cleaner().round().log_files, 3);
 }
@@ -169,7 +173,7 @@ fn an_expired_queue_keeps_its_offsets_until_an_administrator_deletes_it() {
     store1.close().unwrap();
     let (store, time) = store(&config);
     time.store(now, Ordering::Release);
-    move_to(&time, 73, 4);
+    move_to(&time, EXPIRED_AGE_HOURS, DELETE_HOUR);
     assert_eq!(store.cleaner().round().log_files, 3);
     let range = || {
         (
@@ -201,7 +205,7 @@ fn store_with_unflushed_entries(config: &StoreConfig, disk: &SimulatedDisk, file
     let writes_checkpoint = false;
     do_background_work(&store, writes_checkpoint).unwrap();
     store.log_store().flush().unwrap();
-    move_to(&time, 73, 4);
+    move_to(&time, EXPIRED_AGE_HOURS, DELETE_HOUR);
     store
 }
 
@@ -305,6 +309,7 @@ fn above_the_threshold_messages_are_refused_with_path_and_reason_until_there_is_
     // A spare file that came later would take the room that the cleaner makes.
     wait_for_spare_after(&store, 4);
     let used = used_bytes(&disk);
+    // The disk is now 93 % full.
     disk.set_capacity(Some(used * 100 / 93));
     store.cleaner().check_disks();
     outcomes.clear();

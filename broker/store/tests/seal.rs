@@ -1,8 +1,8 @@
 //! The checksum over a whole record: what it finds, and what it must leave alone.
 
 use minimq_protocol::message::{
-    BLANK_LEN, Damage, MIN_RECORD_LEN, MessageView, RecordFields, SEAL_LEN, Verdict, VerifyBody,
-    check,
+    BLANK_LEN, Damage, FLAG_AT, MIN_RECORD_LEN, MessageView, QUEUE_ID_AT, RecordFields, SEAL_LEN,
+    Verdict, VerifyBody, body_at, check,
 };
 use minimq_protocol::name::{
     SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_CHECK_MAX_TIME_TOPIC, TRANS_HALF_TOPIC,
@@ -16,7 +16,10 @@ use crate::support::{append_one, message, open, small_config};
 
 const FILE_SIZE: usize = 40 << 10;
 const MAX_BODY: usize = 12 << 10;
-/// Its last byte is one bit away from a separator.
+/// Up to this length the seal hashes a body again. For a longer one it reuses the body's checksum.
+const MAX_REHASHED_BODY: usize = 4096;
+/// Properties of a message for topic T. One flipped bit turns the last byte into a separator, and the record must not
+/// then pass for the copy of a waiting message, whose seal follows three separators and is ignored.
 const FOR_T: &str = "REAL_TOPIC\u{1}T\u{2}TAGS\u{1}B";
 const WAITING: [&str; 3] = [SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC];
 
@@ -60,7 +63,7 @@ fn every_flipped_bit_and_every_zeroed_end_is_found() {
     let kinds = [
         plain,
         message("T", 0, b"", ""),
-        message("T", 0, &[7; 4097], "k\u{1}a\0b\u{2}"),
+        message("T", 0, &[7; MAX_REHASHED_BODY + 1], "k\u{1}a\0b\u{2}"),
         AppendMessage {
             born_host: host,
             store_host: host,
@@ -88,10 +91,12 @@ fn every_flipped_bit_and_every_zeroed_end_is_found() {
     }
 }
 
+/// `check` returns a damaged record's fields if the body's own checksum fails. If only the seal fails, the damage is
+/// in one of the other fields, so it returns none.
 #[test]
 fn the_head_is_believed_only_if_the_body_explains_the_damage() {
     let mut bytes = stored(message("T", 0, b"body", "")).raw().to_vec();
-    bytes[15] ^= 1;
+    bytes[QUEUE_ID_AT + 3] ^= 1;
     assert!(matches!(
         check(&bytes, VerifyBody::Crc),
         Verdict::Damaged {
@@ -100,8 +105,8 @@ fn the_head_is_believed_only_if_the_body_explains_the_damage() {
             ..
         } if damage.is_broken_seal() && damage.to_string().contains("its head, topic or properties")
     ));
-    bytes[15] ^= 1;
-    bytes[88] ^= 1;
+    bytes[QUEUE_ID_AT + 3] ^= 1;
+    bytes[body_at(0)] ^= 1;
     assert!(matches!(
         check(&bytes, VerifyBody::Crc),
         Verdict::Damaged {
@@ -115,7 +120,16 @@ fn the_head_is_believed_only_if_the_body_explains_the_damage() {
 #[test]
 fn short_long_and_longest_bodies_get_the_seal_of_rocketmq() {
     let body: Vec<u8> = (0..MAX_BODY).map(|at| (at % 251) as u8).collect();
-    for len in [0, 1, 4096, 4097, 4098, 4099, 5000, MAX_BODY] {
+    for len in [
+        0,
+        1,
+        MAX_REHASHED_BODY,
+        MAX_REHASHED_BODY + 1,
+        MAX_REHASHED_BODY + 2,
+        MAX_REHASHED_BODY + 3,
+        5000,
+        MAX_BODY,
+    ] {
         let record = stored(message("T", 0, &body[..len], "k\u{1}v"));
         assert!(is_sealed(&record) && record.body_crc_holds(), "{len}");
         assert!(
@@ -129,25 +143,26 @@ fn short_long_and_longest_bodies_get_the_seal_of_rocketmq() {
 
 #[test]
 fn zero_is_a_valid_sum() {
-    // A CRC is linear, and these four bytes of the flag cancel the rest.
+    // A CRC is linear, so a change of the flag's four bytes can make it 0. The loop finds that change by running the
+    // CRC-32 backwards, bit by bit, from the seal to the flag.
     let mut bytes = stored(message("T", 0, b"", "")).raw().to_vec();
     let covered = bytes.len() - SEAL_LEN;
     let mut flag = crc32fast::hash(&bytes[..covered]);
-    for _ in 16 * 8..covered * 8 {
+    for _ in FLAG_AT * 8..covered * 8 {
         flag = flag << 1 ^ if flag >> 31 == 1 { 0xDB71_0641 } else { 0 };
     }
-    for (byte, change) in bytes[16..].iter_mut().zip(flag.to_le_bytes()) {
+    for (byte, change) in bytes[FLAG_AT..].iter_mut().zip(flag.to_le_bytes()) {
         *byte ^= change;
     }
     bytes[covered..].copy_from_slice(b"__CRC32#\x010000000000\x02");
     assert!(is_sound(&bytes));
-    bytes[16] ^= 1;
+    bytes[FLAG_AT] ^= 1;
     assert!(!is_sound(&bytes));
 }
 
 #[test]
 fn a_record_without_room_for_a_seal_is_stored_and_sound() {
-    let fills_file = FILE_SIZE - BLANK_LEN - MIN_RECORD_LEN - 1 - MAX_BODY;
+    let fills_file = FILE_SIZE - BLANK_LEN - MIN_RECORD_LEN - "T".len() - MAX_BODY;
     for (body, limit) in [(0, MAX_PROPERTIES_LEN), (MAX_BODY, fills_file)] {
         for room in [0, SEAL_LEN, SEAL_LEN + 1] {
             let record = stored(message(
@@ -160,8 +175,10 @@ fn a_record_without_room_for_a_seal_is_stored_and_sound() {
             assert_eq!(is_sealed(&record), room > SEAL_LEN);
         }
     }
-    // Release 0.1.4 would move this one with its seal at the end, since it has no room for the due time.
-    let properties = properties_of(MAX_PROPERTIES_LEN - SEAL_LEN - 28);
+    // A waiting message is sealed only if 32 bytes stay free, for the property that release 0.1.4 appends when it moves
+    // the message. Without that property, the copy would end with a stale seal and look damaged.
+    let too_little_room = 28;
+    let properties = properties_of(MAX_PROPERTIES_LEN - SEAL_LEN - too_little_room);
     assert!(!is_sealed(&stored(message(
         SCHEDULE_TOPIC,
         0,
@@ -199,9 +216,11 @@ fn the_copies_that_older_brokers_make_are_sound_and_show_no_seal() {
         let record = stored(message(topic, 0, b"body", FOR_T));
         assert!(is_sealed(&record));
         let text = record.stored_properties();
+        // Older brokers drop the last separator, or append a property.
         copy_is_sound(&record, topic, &text[..text.len() - 1], b"");
         copy_is_sound(&record, topic, text, b"TIMER_DEQUEUE_MS\x011800000000000");
         if topic != "T" {
+            // They deliver a waiting message, or abandon its transaction, with unchanged properties.
             copy_is_sound(&record, "T", text, b"");
             copy_is_sound(&record, TRANS_CHECK_MAX_TIME_TOPIC, text, b"");
         }

@@ -14,6 +14,10 @@ use crate::support::store::{append, bodies, log_bytes};
 use crate::support::{message, small_config};
 
 const LOG: &str = "/s/commitlog/00000000000000000000";
+const BODY_AT: usize = 88;
+/// Values of `is_member`, which says whether a store is replicated.
+const MEMBER: bool = true;
+const STANDALONE: bool = false;
 
 fn try_open(config: &StoreConfig, disk: &SimulatedDisk) -> Result<Store, StoreError> {
     Store::open_on(config, Arc::new(disk.clone()), StoreClock::System, |_| {})
@@ -65,7 +69,7 @@ fn after_a_power_cut_the_log_ends_at_the_first_unflushed_damage_in_every_role() 
         for is_member in [false, true] {
             let (disk, _store, [_, _, c, d]) = written(is_member);
             let disk = disk.cut(|| true);
-            change(&disk, LOG, |log| log[place(&c)][88] = 0);
+            change(&disk, LOG, |log| log[place(&c)][BODY_AT] = 0);
             let tail =
                 disk.content(Path::new(LOG)).unwrap()[place(&c).start..place(&d).end].to_vec();
             let store = try_open(
@@ -90,9 +94,9 @@ fn after_a_power_cut_the_log_ends_at_the_first_unflushed_damage_in_every_role() 
 
 #[test]
 fn a_start_after_a_power_cut_needs_no_room_for_a_copy() {
-    let (disk, _store, [_, _, c, _]) = written(false);
+    let (disk, _store, [_, _, c, _]) = written(STANDALONE);
     let disk = disk.cut(|| true);
-    change(&disk, LOG, |log| log[place(&c)][88] = 0);
+    change(&disk, LOG, |log| log[place(&c)][BODY_AT] = 0);
     for path in ["cut", "abort"] {
         disk.fail(Operation::Write, path, ENOSPC);
     }
@@ -117,7 +121,7 @@ fn a_write_that_a_kill_has_torn_raises_no_alarm_and_does_not_bar_an_election() {
 
 #[test]
 fn a_flipped_bit_in_any_byte_costs_one_record_and_raises_an_alarm() {
-    let (disk, _store, records) = written(false);
+    let (disk, _store, records) = written(STANDALONE);
     for (number, record) in records.iter().enumerate() {
         let mut others = vec!["a", "b", "c", "d"];
         others.remove(number);
@@ -135,9 +139,9 @@ fn a_flipped_bit_in_any_byte_costs_one_record_and_raises_an_alarm() {
 
 #[test]
 fn without_a_checkpoint_damage_before_a_sound_record_is_a_hole() {
-    let (disk, _store, [_, _, c, _]) = written(false);
+    let (disk, _store, [_, _, c, _]) = written(STANDALONE);
     let disk = disk.cut(|| true);
-    change(&disk, LOG, |log| log[place(&c)][88] = 0);
+    change(&disk, LOG, |log| log[place(&c)][BODY_AT] = 0);
     change(&disk, "/s/checkpoint", |bytes| bytes.fill(0));
     let store = open(&disk);
     assert_eq!(bodies(&store, "T", 0), ["a", "b", "d"]);
@@ -146,7 +150,7 @@ fn without_a_checkpoint_damage_before_a_sound_record_is_a_hole() {
 
 #[test]
 fn a_log_that_is_shorter_than_it_was_raises_an_alarm_until_the_operator_ends_it() {
-    let (disk, store, [_, b, ..]) = written(false);
+    let (disk, store, [_, b, ..]) = written(STANDALONE);
     store.close().unwrap();
     change(&disk, LOG, |log| log[place(&b).start..].fill(0));
     open(&disk).close().unwrap();
@@ -159,7 +163,7 @@ fn a_log_that_is_shorter_than_it_was_raises_an_alarm_until_the_operator_ends_it(
 
 /// A running store whose log has three files.
 fn with_three_files() -> (SimulatedDisk, Store) {
-    let (disk, store, _) = written(false);
+    let (disk, store, _) = written(STANDALONE);
     while store.log().file_list().len() < 3 {
         send(&store, &"x".repeat(2_000));
     }
@@ -192,13 +196,17 @@ fn retention_by_an_earlier_release_raises_no_alarm() {
     let (disk, store) = with_three_files();
     store.close().unwrap();
     disk.remove_file(Path::new(LOG)).unwrap();
-    change(&disk, "/s/checkpoint", |bytes| bytes[96..].fill(0));
+    // An earlier release does not record the start of the log in the checkpoint.
+    let log_start_at = 96;
+    change(&disk, "/s/checkpoint", |bytes| {
+        bytes[log_start_at..].fill(0)
+    });
     assert_eq!(log_losses(&open(&disk)).start, None);
 }
 
 #[test]
 fn an_end_that_cannot_be_read_is_not_cut() {
-    let (disk, store, _) = written(false);
+    let (disk, store, _) = written(STANDALONE);
     store.close().unwrap();
     disk.fail(Operation::Read, LOG, EIO);
     let refusal = try_open(&small_config("/s"), &disk).unwrap_err();
@@ -209,16 +217,15 @@ fn an_end_that_cannot_be_read_is_not_cut() {
 
 #[test]
 fn records_that_a_body_imitates_are_not_believed() {
-    const BODY_AT: i64 = 88;
     for is_flushed in [false, true] {
-        let (disk, store, [a, .., d]) = written(false);
+        let (disk, store, [a, .., d]) = written(STANDALONE);
         let model = MessageView::parse(log_bytes(&store, 0)[place(&a)].to_vec().into()).unwrap();
         let mut body = b"__CRC32#\x010000000000\x02".to_vec();
         for queue_offset in 0..3 {
             let imitation = RecordFields {
                 topic: "Imitated",
                 queue_offset,
-                physical_offset: d.end().get() + BODY_AT + body.len() as i64,
+                physical_offset: d.end().get() + BODY_AT as i64 + body.len() as i64,
                 ..model.fields()
             };
             let mut bytes = vec![0; imitation.encoded_len()];
@@ -240,7 +247,7 @@ fn records_that_a_body_imitates_are_not_believed() {
 
 #[test]
 fn a_list_of_damage_with_a_wrong_sum_hides_nothing_and_one_without_a_sum_is_read() {
-    let (disk, store, [_, b, ..]) = written(false);
+    let (disk, store, [_, b, ..]) = written(STANDALONE);
     store.close().unwrap();
     change(&disk, LOG, |log| log[place(&b)].fill(0));
     open(&disk).close().unwrap();
@@ -271,6 +278,7 @@ fn a_start_reads_only_the_end_of_what_the_checkpoint_vouches_for() {
     drop(store);
 
     let store = open();
+    // Record 7 is the first one within the last 64 MiB, which a start always scans.
     assert_eq!(scanned_from(&store), records[7].physical_offset);
     send(&store, "not in the checkpoint");
     drop(store);
@@ -315,7 +323,7 @@ fn a_member_that_has_lost_the_record_of_a_deletion_serves_the_topic_again() {
 
 #[test]
 fn a_member_gives_no_part_up_because_its_list_of_unrepaired_parts_is_lost() {
-    let (disk, store, [_, b, ..]) = written(true);
+    let (disk, store, [_, b, ..]) = written(MEMBER);
     store.close().unwrap();
     change(&disk, LOG, |log| log[place(&b)].fill(0));
     open(&disk).close().unwrap();
@@ -333,7 +341,7 @@ fn a_member_gives_no_part_up_because_its_list_of_unrepaired_parts_is_lost() {
 
 #[test]
 fn parts_that_are_given_up_need_no_list_of_unrepaired_parts() {
-    let (disk, store, [_, b, ..]) = written(false);
+    let (disk, store, [_, b, ..]) = written(STANDALONE);
     store.close().unwrap();
     change(&disk, LOG, |log| log[place(&b)].fill(0));
     open(&disk).close().unwrap();

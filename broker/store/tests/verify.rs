@@ -11,7 +11,9 @@ use minimq_store::verify::{Finding, ReaderOptions, StoreReader, VerifyReport};
 use minimq_store::{Store, StoreConfig, StoreError};
 
 use crate::support::store::{LONG, append, dispatched};
-use crate::support::{golden, golden_config, manifest, message, open, real, small_config};
+use crate::support::{
+    ROCKETMQ_TIMESTAMP_BYTE, golden, golden_config, manifest, message, open, real, small_config,
+};
 
 const STORES: [&str; 8] = [
     "clean",
@@ -182,7 +184,7 @@ fn a_new_store_has_no_findings_and_every_wrong_byte_is_found() {
         paths.remove(1)
     };
     let log = root.join(format!("commitlog/{:020}", 16_384));
-    // The log offset in the third entry of a queue file, the hash of an index entry, and a body.
+    // The log offset and the tags code in the third entry of a queue file, the hash of an index entry, and a body.
     for (path, at, what) in [
         (&queue, 2 * 20 + 7, "queue"),
         (&queue, 2 * 20 + 19, "queue"),
@@ -366,7 +368,11 @@ fn a_deleted_topic_is_no_finding_but_its_remaining_entries_are() {
     std::fs::remove_dir_all(&queue).unwrap();
     let checkpoint = root.join("checkpoint");
     let was = std::fs::read(&checkpoint).unwrap();
-    change(&checkpoint, 7, was[7] ^ 1);
+    change(
+        &checkpoint,
+        ROCKETMQ_TIMESTAMP_BYTE,
+        was[ROCKETMQ_TIMESTAMP_BYTE] ^ 1,
+    );
     let lost = |id, records| Finding::NoQueue {
         queue: ("two".to_owned(), id),
         records,

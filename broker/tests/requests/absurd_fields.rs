@@ -1,7 +1,7 @@
 //! The broker answers every request code quickly, whatever the fields contain.
 
 use minimq_protocol::Command;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 
 use super::support::{Harness, send_request};
 
@@ -284,9 +284,13 @@ async fn every_code_answers_requests_with_missing_or_absurd_fields() {
     let broker = Harness::start(&[]).await;
     for (code, fields) in SERVED {
         let bare = broker.call(Command::request(*code)).await;
-        assert_ne!(bare.code, 3, "{code} is served");
+        assert_ne!(
+            bare.code,
+            response::REQUEST_CODE_NOT_SUPPORTED,
+            "{code} is served"
+        );
         if !fields.is_empty() {
-            assert_eq!(bare.code, 1, "{code} without fields");
+            assert_eq!(bare.code, response::SYSTEM_ERROR, "{code} without fields");
             assert!(
                 bare.remark().contains("is missing"),
                 "{code}: {}",
@@ -330,11 +334,12 @@ async fn every_code_answers_requests_with_missing_or_absurd_fields() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unknown_codes_are_answered_with_code_3() {
     let broker = Harness::start(&[]).await;
+    // Codes that are unused, withdrawn, meant for other servers, or not defined at all.
     for code in [
         13, 22, 23, 27, 54, 100, 105, 209, 210, 211, 212, 213, 214, 302, 9999, -1,
     ] {
         let answer = broker.call(Command::request(code)).await;
-        assert_eq!(answer.code, 3, "{code}");
+        assert_eq!(answer.code, response::REQUEST_CODE_NOT_SUPPORTED, "{code}");
         assert!(
             answer.remark().contains(&code.to_string()),
             "{}",
@@ -361,11 +366,11 @@ async fn too_many_queues_are_refused() {
             .with_ext("perm", "6")
             .with_ext("topicFilterType", "SINGLE_TAG");
         let answer = broker.call(topic).await;
-        assert_eq!(answer.code, 1, "{read} {write}");
+        assert_eq!(answer.code, response::SYSTEM_ERROR, "{read} {write}");
         assert!(answer.remark().contains("16384"), "{}", answer.remark());
         let body = format!(r#"{{"groupName":"G","retryQueueNums":{write}}}"#);
         let group = Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).with_body(body);
-        let refused = broker.call(group).await.code == 1;
+        let refused = broker.call(group).await.code == response::SYSTEM_ERROR;
         assert_eq!(refused, write != "1");
     }
     // A file of an older release may contain a larger number of queues. They are only visited up to the limit.

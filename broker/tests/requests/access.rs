@@ -1,7 +1,7 @@
 //! Access control, and the requests that change accounts.
 
 use minimq_protocol::Command;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     CreateAccessConfigRequest, DeleteAccessConfigRequest, DeleteSubscriptionGroupRequest,
     DeleteTopicRequest, GetBrokerAclConfigResponse, QueryMessageRequest,
@@ -33,10 +33,58 @@ accounts:
 
 /// Codes that only admin accounts may use.
 const ADMINS_ONLY: [i32; 52] = [
-    17, 18, 25, 50, 51, 53, 200, 207, 215, 222, 225, 301, 306, 314, 316, 323, 329, 31022, 31024,
-    31007, 31030, 31031, 31032, 31033, 401, 31041, 31042, 31043, 31044, 3001, 3002, 3003, 3004,
-    3005, 3006, 3007, 3008, 3009, 3010, 31050, 31051, 31052, 31053, 31070, 31072, 31073, 31074,
-    31075, 31085, 31111, 31112, 31125,
+    request::UPDATE_AND_CREATE_TOPIC,
+    request::UPDATE_AND_CREATE_TOPIC_LIST,
+    request::UPDATE_BROKER_CONFIG,
+    request::UPDATE_AND_CREATE_ACL_CONFIG,
+    request::DELETE_ACL_CONFIG,
+    request::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG,
+    request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP,
+    request::DELETE_SUBSCRIPTIONGROUP,
+    request::DELETE_TOPIC_IN_BROKER,
+    request::INVOKE_BROKER_TO_RESET_OFFSET,
+    request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST,
+    request::REGISTER_FILTER_SERVER,
+    request::CLEAN_EXPIRED_CONSUMEQUEUE,
+    request::CLONE_GROUP_OFFSET,
+    request::CLEAN_UNUSED_TOPIC,
+    request::RESUME_CHECK_HALF_MESSAGE,
+    request::DELETE_EXPIRED_COMMITLOG,
+    request::ELECT_MASTER,
+    request::HAND_OVER,
+    request::MOVE_QUEUE_OFFSET,
+    request::DEPLOY_FILTER,
+    request::DELETE_FILTER,
+    request::ATTACH_FILTER,
+    request::DETACH_FILTER,
+    request::SET_MESSAGE_REQUEST_MODE,
+    request::BEGIN_BACKUP,
+    request::READ_LOG,
+    request::BACK_UP_USERS,
+    request::FOLLOW_LOG,
+    request::AUTH_CREATE_USER,
+    request::AUTH_UPDATE_USER,
+    request::AUTH_DELETE_USER,
+    request::AUTH_GET_USER,
+    request::AUTH_LIST_USER,
+    request::AUTH_CREATE_ACL,
+    request::AUTH_UPDATE_ACL,
+    request::AUTH_DELETE_ACL,
+    request::AUTH_GET_ACL,
+    request::AUTH_LIST_ACL,
+    request::CHECK_ACCESS,
+    request::FORWARD_USER_CHANGE,
+    request::COPY_USERS,
+    request::COPY_ACLS,
+    request::PURGE_TOPIC,
+    request::VERIFY_ARCHIVE,
+    request::ADOPT_ARCHIVE,
+    request::FIND_ARCHIVE_ORPHANS,
+    request::RECOVER_EXPIRED_MESSAGES,
+    request::UPDATE_ACCOUNT_QUOTA,
+    request::GET_SET_SETTINGS,
+    request::JOIN_CATALOG,
+    request::COUNT_REMAINS,
 ];
 
 async fn start(rules: &str) -> Harness {
@@ -55,8 +103,8 @@ fn admin(command: Command) -> Command {
     signed(command, "admin-user", "admin-secret")
 }
 
-fn refused(answer: &Command, message: &str) {
-    assert_eq!(answer.code, 1, "{}", answer.remark());
+fn assert_refused(answer: &Command, message: &str) {
+    assert_eq!(answer.code, response::SYSTEM_ERROR, "{}", answer.remark());
     let prefix = format!("org.apache.rocketmq.acl.common.AclException: {message}");
     assert!(answer.remark().starts_with(&prefix), "{}", answer.remark());
 }
@@ -64,14 +112,25 @@ fn refused(answer: &Command, message: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_without_fields_are_refused_unless_their_address_is_listed() {
     let broker = start(ACCOUNTS).await;
-    for code in [10, 17, 25, 26, 34, 105, 9999] {
+    let unknown_code = 9999;
+    for code in [
+        request::SEND_MESSAGE,
+        request::UPDATE_AND_CREATE_TOPIC,
+        request::UPDATE_BROKER_CONFIG,
+        request::GET_BROKER_CONFIG,
+        request::HEART_BEAT,
+        request::GET_ROUTEINFO_BY_TOPIC,
+        unknown_code,
+    ] {
         let bare = Command::request(code).with_body("brokerPermission=0");
-        refused(&broker.call(bare).await, "No accessKey is configured");
+        assert_refused(&broker.call(bare).await, "No accessKey is configured");
     }
     let oneway = Command::request(request::UPDATE_BROKER_CONFIG).with_body("brokerPermission=0");
     broker.client.oneway(&broker.addr, oneway).await.unwrap();
-    refused(
-        &broker.call(Command::request(26)).await,
+    assert_refused(
+        &broker
+            .call(Command::request(request::GET_BROKER_CONFIG))
+            .await,
         "No accessKey is configured",
     );
     assert_eq!(broker.broker.config.get().broker.broker_permission, 6);
@@ -111,8 +170,9 @@ async fn the_fast_path_takes_a_send_only_if_it_is_signed_and_permitted() {
         signed(send("TPUB"), "plain-user", "admin-secret"),
     ] {
         assert!(!is_taken(refused.clone()), "{refused:?}");
-        assert_eq!(broker.call(refused).await.code, 1);
+        assert_eq!(broker.call(refused).await.code, response::SYSTEM_ERROR);
     }
+    // No field may change after signing. The short names are topic (b), queue (e), properties (i) and broker (n).
     for (name, other) in [
         ("b", "TBOTH"),
         ("e", "1"),
@@ -131,20 +191,20 @@ async fn the_fast_path_takes_a_send_only_if_it_is_signed_and_permitted() {
 async fn a_signature_covers_account_fields_and_body() {
     let broker = start(ACCOUNTS).await;
     let send = || send_request("TBOTH", &[], "body");
-    refused(
+    assert_refused(
         &broker.call(signed(send(), "nobody-here", "x")).await,
         "No acl config for nobody-here",
     );
-    refused(
+    assert_refused(
         &broker
             .call(signed(send(), "plain-user", "admin-secret"))
             .await,
         "Check signature failed for accessKey=plain-user",
     );
     let changed_body = user(send()).with_body("bodY");
-    refused(&broker.call(changed_body).await, "Check signature failed");
+    assert_refused(&broker.call(changed_body).await, "Check signature failed");
     let added = user(send()).with_ext("extra", "1");
-    refused(&broker.call(added).await, "Check signature failed");
+    assert_refused(&broker.call(added).await, "Check signature failed");
     assert_eq!(broker.call(user(send())).await.code, 0);
 
     let query = QueryMessageRequest {
@@ -156,10 +216,16 @@ async fn a_signature_covers_account_fields_and_body() {
         unique_key_query: None,
     };
     let query = user(Command::request_with(request::QUERY_MESSAGE, &query));
+    // Clients up to 4.9.3 add this field after signing.
     let answer = broker
         .call(query.with_ext("_UNIQUE_KEY_QUERY", "true"))
         .await;
-    assert_eq!(answer.code, 22, "{}", answer.remark());
+    assert_eq!(
+        answer.code,
+        response::QUERY_NOT_FOUND,
+        "{}",
+        answer.remark()
+    );
     let trace = broker
         .call(user(send_request("RMQ_SYS_TRACE_TOPIC", &[], "trace")))
         .await;
@@ -178,11 +244,11 @@ async fn permissions_of_topics_and_groups_have_defaults() {
     }
     for code in [request::SEND_MESSAGE, request::SEND_MESSAGE_V2] {
         for (topic, expected) in [
-            ("TPUB", 0),
-            ("TBOTH", 0),
-            ("TSUB", 1),
-            ("TDENY", 1),
-            ("new", 1),
+            ("TPUB", response::SUCCESS),
+            ("TBOTH", response::SUCCESS),
+            ("TSUB", response::SYSTEM_ERROR),
+            ("TDENY", response::SYSTEM_ERROR),
+            ("new", response::SYSTEM_ERROR),
         ] {
             let answer = broker
                 .call(user(send_request_with(code, topic, &[], "x")))
@@ -198,7 +264,7 @@ async fn permissions_of_topics_and_groups_have_defaults() {
         let answer = broker
             .call(user(send_request_with(code, "TSUB", &[], "x")))
             .await;
-        refused(&answer, "No default permission for topic:TSUB");
+        assert_refused(&answer, "No default permission for topic:TSUB");
         let mut oneway = user(send_request_with(code, "TSUB", &[], "x"));
         oneway.mark_oneway();
         broker.client.oneway(&broker.addr, oneway).await.unwrap();
@@ -207,7 +273,7 @@ async fn permissions_of_topics_and_groups_have_defaults() {
     broker.call(user(send_request("TSUB", &[], "x"))).await;
     let max = broker.broker.store.log_store().next_queue_offset("TSUB", 0);
     assert_eq!(max.get(), 1, "the admin's alone");
-    for (group, topic, expected) in [
+    for (group, topic, is_allowed) in [
         ("G1", "TBOTH", true),
         ("GDENY", "TBOTH", false),
         ("G1", "TPUB", false),
@@ -218,8 +284,8 @@ async fn permissions_of_topics_and_groups_have_defaults() {
             pull.code = code;
             let answer = broker.call(user(pull)).await;
             assert_eq!(
-                answer.code != 1,
-                expected,
+                answer.code != response::SYSTEM_ERROR,
+                is_allowed,
                 "{code} {group} {topic}: {}",
                 answer.remark()
             );
@@ -230,11 +296,11 @@ async fn permissions_of_topics_and_groups_have_defaults() {
         user(Command::request(request::HEART_BEAT).with_body(body))
     };
     assert_eq!(broker.call(beat("G1", "TSUB")).await.code, 0);
-    refused(
+    assert_refused(
         &broker.call(beat("GDENY", "TSUB")).await,
         "No default permission for group:GDENY",
     );
-    refused(
+    assert_refused(
         &broker.call(beat("G1", "TPUB")).await,
         "No default permission for topic:TPUB",
     );
@@ -265,7 +331,7 @@ async fn requests_that_change_settings_for_all_clients_need_an_admin() {
             "Need admin permission for request code={}, but accessKey=plain-user is not",
             command.code
         );
-        refused(&broker.call(user(command)).await, &message);
+        assert_refused(&broker.call(user(command)).await, &message);
     }
     for command in requests() {
         let code = command.code;
@@ -283,7 +349,7 @@ async fn requests_that_change_settings_for_all_clients_need_an_admin() {
         filter_server_addr: "127.0.0.1:9999",
     };
     let register = || Command::request_with(request::REGISTER_FILTER_SERVER, &filter_server);
-    refused(
+    assert_refused(
         &broker.call(user(register())).await,
         "Need admin permission",
     );
@@ -304,9 +370,13 @@ async fn every_code_declares_what_it_needs_or_is_not_supported() {
         .chain(known.filter(|code| *code != request::GET_BROKER_FINGERPRINT));
     for code in codes.filter(|code| !minimq_common::acl::is_declared(*code)) {
         let answer = broker.call(admin(Command::request(code))).await;
-        assert_eq!(answer.code, 3, "declare {code} in common/src/acl/needs.rs");
+        assert_eq!(
+            answer.code,
+            response::REQUEST_CODE_NOT_SUPPORTED,
+            "declare {code} in common/src/acl/needs.rs"
+        );
         let answer = broker.call(user(Command::request(code))).await;
-        assert_eq!(answer.code, 3, "{code}");
+        assert_eq!(answer.code, response::REQUEST_CODE_NOT_SUPPORTED, "{code}");
     }
     broker.stop().await;
 }
@@ -331,7 +401,7 @@ fn account(
 async fn accounts_change_by_request_and_by_file_and_secrets_are_never_shown() {
     let broker = start(ACCOUNTS).await;
     let put = |header| Command::request_with(request::UPDATE_AND_CREATE_ACL_CONFIG, &header);
-    refused(
+    assert_refused(
         &broker.call(user(put(account("new-account", None)))).await,
         "Need admin permission",
     );
@@ -344,14 +414,23 @@ async fn accounts_change_by_request_and_by_file_and_secrets_are_never_shown() {
         broker.call(as_new(send_request("TA", &[], "x"))).await.code,
         0
     );
-    refused(
+    assert_refused(
         &broker.call(as_new(send_request("TB", &[], "x"))).await,
         "No default permission for topic:TB",
     );
     for (bad, code) in [
-        (account("short", Some("new-secret")), 209),
-        (account("another-account", Some("short")), 209),
-        (account("another-account", None), 209),
+        (
+            account("short", Some("new-secret")),
+            response::UPDATE_AND_CREATE_ACL_CONFIG_FAILED,
+        ),
+        (
+            account("another-account", Some("short")),
+            response::UPDATE_AND_CREATE_ACL_CONFIG_FAILED,
+        ),
+        (
+            account("another-account", None),
+            response::UPDATE_AND_CREATE_ACL_CONFIG_FAILED,
+        ),
     ] {
         let answer = broker.call(admin(put(bad))).await;
         assert_eq!(answer.code, code);
@@ -381,7 +460,10 @@ async fn accounts_change_by_request_and_by_file_and_secrets_are_never_shown() {
             request::GET_BROKER_CLUSTER_ACL_CONFIG,
         )))
         .await;
-    assert_eq!((listing.code, listing.body.len()), (3, 0));
+    assert_eq!(
+        (listing.code, listing.body.len()),
+        (response::REQUEST_CODE_NOT_SUPPORTED, 0)
+    );
 
     let delete = |access_key| {
         Command::request_with(
@@ -391,11 +473,11 @@ async fn accounts_change_by_request_and_by_file_and_secrets_are_never_shown() {
     };
     assert_eq!(broker.call(admin(delete("new-account"))).await.code, 0);
     let answer = broker.call(admin(delete("new-account"))).await;
-    assert_eq!(answer.code, 210);
+    assert_eq!(answer.code, response::DELETE_ACL_CONFIG_FAILED);
     assert!(answer.remark().starts_with(
         "The accesskey[new-account] corresponding to accessConfig has been deleted failed."
     ));
-    refused(
+    assert_refused(
         &broker.call(as_new(send_request("TA", &[], "x"))).await,
         "No acl config for new-account",
     );
@@ -407,13 +489,16 @@ async fn accounts_change_by_request_and_by_file_and_secrets_are_never_shown() {
     let set = |header| Command::request_with(request::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG, &header);
     assert_eq!(
         broker.call(admin(set(white("not an address")))).await.code,
-        211
+        response::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG_FAILED
     );
     let outside = UpdateGlobalWhiteAddrsConfigRequest {
         global_white_addrs: "127.0.0.1",
         acl_file_full_path: Some("/etc/passwd"),
     };
-    assert_eq!(broker.call(admin(set(outside))).await.code, 211);
+    assert_eq!(
+        broker.call(admin(set(outside))).await.code,
+        response::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG_FAILED
+    );
     assert_eq!(broker.call(admin(set(white("127.0.0.1")))).await.code, 0);
     assert_eq!(
         broker
@@ -431,7 +516,7 @@ async fn accounts_change_by_request_and_by_file_and_secrets_are_never_shown() {
             .call(Command::request(request::GET_BROKER_CONFIG))
             .await
             .code
-            == 1
+            == response::SYSTEM_ERROR
     })
     .await;
     broker.stop().await;
@@ -445,9 +530,15 @@ async fn requests_about_accounts_are_refused_while_access_control_is_off() {
         &account("new-account", Some("new-secret")),
     );
     for (command, code) in [
-        (put, 209),
-        (Command::request(request::GET_BROKER_CLUSTER_ACL_INFO), 1),
-        (Command::request(request::GET_BROKER_CLUSTER_ACL_CONFIG), 3),
+        (put, response::UPDATE_AND_CREATE_ACL_CONFIG_FAILED),
+        (
+            Command::request(request::GET_BROKER_CLUSTER_ACL_INFO),
+            response::SYSTEM_ERROR,
+        ),
+        (
+            Command::request(request::GET_BROKER_CLUSTER_ACL_CONFIG),
+            response::REQUEST_CODE_NOT_SUPPORTED,
+        ),
     ] {
         let answer = broker.call(command).await;
         assert_eq!(answer.code, code);
@@ -472,7 +563,7 @@ async fn who_may_send_may_recall_and_who_may_read_may_list_timers() {
             .with_ext("maxNum", "1")
     };
     for request in [super::timers::recall("TSUB", handle), list("TPUB")] {
-        refused(&broker.call(user(request)).await, "No");
+        assert_refused(&broker.call(user(request)).await, "No");
     }
     for request in [super::timers::recall("TPUB", handle), list("TSUB")] {
         assert_eq!(broker.call(user(request)).await.code, 0);
@@ -499,7 +590,7 @@ async fn only_who_may_consume_may_receive_and_acknowledge() {
         .into_iter()
         .chain(others)
         {
-            refused(&broker.call(user(request)).await, "No");
+            assert_refused(&broker.call(user(request)).await, "No");
         }
     }
     let allowed = broker.call(user(pop("G", "TSUB", &[]))).await;

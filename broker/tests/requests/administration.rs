@@ -58,7 +58,12 @@ async fn keys_that_could_run_code_or_move_files_never_change() {
         "\\uZZZZ=1",
     ] {
         let answer = configure(&broker, text).await;
-        assert_eq!(answer.code, 1, "{text}: {}", answer.remark());
+        assert_eq!(
+            answer.code,
+            response::SYSTEM_ERROR,
+            "{text}: {}",
+            answer.remark()
+        );
         assert_eq!(settings(&broker).await, before, "{text}");
     }
     assert_eq!(configure(&broker, "").await.code, 0);
@@ -77,7 +82,11 @@ async fn a_changed_setting_takes_effect_at_once() {
         "diskMaxUsedSpaceRatio=5",
         "logLevel=loud",
     ] {
-        assert_eq!(configure(&broker, key).await.code, 1, "{key}");
+        assert_eq!(
+            configure(&broker, key).await.code,
+            response::SYSTEM_ERROR,
+            "{key}"
+        );
     }
     for key in [
         "messageIndexEnable=false",
@@ -112,7 +121,7 @@ async fn a_changed_setting_takes_effect_at_once() {
     broker.stop().await;
 }
 
-async fn raw(addr: &str, header: &str, body: &str) -> Command {
+async fn call_with_raw_header(addr: &str, header: &str, body: &str) -> Command {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut frame = Vec::new();
     frame.extend_from_slice(&(4 + header.len() as u32 + body.len() as u32).to_be_bytes());
@@ -175,7 +184,7 @@ async fn published_exploits_change_nothing_and_are_logged() {
         ),
     ] {
         let from = lines.lock().unwrap().len();
-        let answer = raw(&broker.addr, header, &body).await;
+        let answer = call_with_raw_header(&broker.addr, header, &body).await;
         assert_eq!(answer.code, response::NO_PERMISSION, "{body}");
         let named = |line: &String| line.contains(logged) && line.contains("refused");
         let lines = lines.lock().unwrap();
@@ -387,7 +396,10 @@ async fn progress_is_reported_by_group_topic_and_time() {
             .with_ext("topic", "NO")
             .with_ext("group", "G");
         let answer = broker.call(unknown).await;
-        assert_eq!((answer.code, answer.remark()), (17, "topic[NO] not exist"));
+        assert_eq!(
+            (answer.code, answer.remark()),
+            (response::TOPIC_NOT_EXIST, "topic[NO] not exist")
+        );
     }
     broker.stop().await;
 }
@@ -515,7 +527,10 @@ async fn calls_are_passed_on_to_the_named_client() {
     let answer = broker.call(relay(info("other"))).await;
     assert_eq!(
         (answer.code, answer.remark()),
-        (1, "The Consumer <G> <other> not online")
+        (
+            response::SYSTEM_ERROR,
+            "The Consumer <G> <other> not online"
+        )
     );
 
     let directly = |msg_id| ConsumeMessageDirectlyResultRequest {
@@ -530,7 +545,11 @@ async fn calls_are_passed_on_to_the_named_client() {
     let passed = broker.received.of_code(request::CONSUME_MESSAGE_DIRECTLY);
     assert_eq!(passed[0].ext.get("brokerName"), Some("b0"));
     for wrong in ["", "no id", &"7".repeat(32)] {
-        assert_eq!(broker.call(relay(directly(wrong))).await.code, 1, "{wrong}");
+        assert_eq!(
+            broker.call(relay(directly(wrong))).await.code,
+            response::SYSTEM_ERROR,
+            "{wrong}"
+        );
     }
     broker.stop().await;
 }
@@ -588,6 +607,7 @@ async fn our_own_requests_show_what_the_broker_knows() {
     );
 
     let mut pull = super::support::pull_request("G", "T", 0, ("TAG", "*"));
+    // The pull may be held (2), and carries its subscription (4).
     pull.ext.set("sysFlag", "6");
     pull.ext.set("suspendTimeoutMillis", "15000");
     let connection = broker.client.connection(&broker.addr).unwrap();

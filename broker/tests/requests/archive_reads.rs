@@ -153,7 +153,7 @@ impl Scene {
         answer.ext.get("offset").unwrap().parse().unwrap()
     }
 
-    async fn fails(&self, request: Command) {
+    async fn assert_fails(&self, request: Command) {
         let answer = self.broker.call(request.clone()).await;
         assert!(
             answer.code == response::SYSTEM_ERROR && answer.remark().contains("the archive"),
@@ -175,6 +175,7 @@ impl Scene {
     }
 }
 
+/// Returns when the log has none of its present messages.
 async fn leave_log(broker: &Harness) {
     let written = end(broker);
     fill(broker).await;
@@ -238,7 +239,7 @@ fn by_key(topic: &str, key: &str, max: i32) -> Command {
         .with_ext("endTimestamp", &i64::MAX.to_string())
 }
 
-fn bury(at: i64) -> Command {
+fn dead_letter(at: i64) -> Command {
     let mut request = send_back(at);
     request.ext.set("delayLevel", "-1");
     request
@@ -449,7 +450,7 @@ async fn an_outage_moves_no_offset_and_ends_no_message_in_flight() {
     let scene = scene.restart_with(Condition::Failing).await;
     scene.pass(2);
     for request in scene.cold_requests() {
-        scene.fails(request).await;
+        scene.assert_fails(request).await;
     }
     assert_eq!(scene.offset(position("G")).await, 0);
     assert_eq!(scene.offset(about_queue(GET_MIN_OFFSET)).await, 0);
@@ -473,7 +474,7 @@ async fn a_stalled_archive_holds_up_only_its_own_readers() {
     let first: PopMessageResponse = first.header().unwrap();
     let scene = scene.restart_with(Condition::Stalled).await;
     let requests = (0..5).flat_map(|_| scene.cold_requests());
-    let waiting = join_all(requests.map(|request| scene.fails(request)));
+    let waiting = join_all(requests.map(|request| scene.assert_fails(request)));
     let others = async {
         done(
             &scene.broker,
@@ -487,11 +488,11 @@ async fn a_stalled_archive_holds_up_only_its_own_readers() {
     let mut waiting = Box::pin(waiting);
     tokio::select! {
         biased;
-        () = scene.fails(view(scene.log_offsets[30])) => panic!("other requests have waited for the archive"),
+        () = scene.assert_fails(view(scene.log_offsets[30])) => panic!("other requests have waited for the archive"),
         _ = &mut waiting => panic!("readers have not waited for the archive"),
         () = others => {}
     }
-    // A proxy takes a broker that overstays a poll for failed.
+    // A receive must end with its poll time, because a proxy counts a later answer as the broker's failure.
     assert_eq!(
         scene.broker.call(pop("Other", "T", &[])).await.code,
         POLLING_TIMEOUT
@@ -561,7 +562,7 @@ async fn archived_messages_are_retried_and_archived_dead_letters_are_replayed() 
     )
     .await;
     for number in [25, 26, 27] {
-        done(broker, bury(scene.log_offsets[number])).await;
+        done(broker, dead_letter(scene.log_offsets[number])).await;
     }
     scene.pass(2);
     assert_eq!(scene.drain("%RETRY%G", 0, ALL).await, [3, 14]);
@@ -576,11 +577,11 @@ async fn archived_messages_are_retried_and_archived_dead_letters_are_replayed() 
 
     let scene = scene.restart_with(Condition::Failing).await;
     let broker = &scene.broker;
-    scene.fails(letters(GET_DEAD_LETTERS)).await;
+    scene.assert_fails(letters(GET_DEAD_LETTERS)).await;
     // New letters need no archive, not even to tell that one is repeated.
     let local = log_offset(&broker.send("T", &[("UNIQ_KEY", "id50")], "50").await);
     for _ in 0..2 {
-        done(broker, bury(local)).await;
+        done(broker, dead_letter(local)).await;
         broker.broker.settle().await;
     }
     scene.end_outage().await;
@@ -599,6 +600,7 @@ async fn archived_messages_are_retried_and_archived_dead_letters_are_replayed() 
 async fn an_archived_message_that_is_never_acknowledged_becomes_a_dead_letter() {
     let scene = Scene::start(&[]).await;
     done(&scene.broker, commit("G", "T", 38)).await;
+    // The first delivery, and the three retries that `set_group` allows.
     for _ in 0..4 {
         assert_eq!(scene.receive(12).await, Vec::from_iter(38..50));
         scene.pass(2);

@@ -51,7 +51,7 @@ impl Site {
         let objects = Simulated::default();
         time.environment.archive = Some(Storage::simulated(&objects));
         let site = Self { time, objects };
-        // Log files are dated by the machine's clock.
+        // Log files are dated by the machine's clock, so the broker's must be ahead of it for them to expire.
         site.pass_hours(1);
         site
     }
@@ -80,7 +80,7 @@ impl Site {
         broker
     }
 
-    /// What the archive has noted of T.
+    /// The text of T's manifest.
     fn note(&self) -> String {
         String::from_utf8_lossy(&self.objects.object("C1/b0/T.topic").unwrap_or_default())
             .into_owned()
@@ -245,6 +245,7 @@ async fn a_segment_is_due_by_size_by_age_and_when_the_cleaner_waits() {
             && topic.messages + topic.waiting_messages == 7
     })
     .await;
+    // Half of `fileReservedTime` makes a segment due, even before `archiveDelayMillis`.
     site.pass_hours(2);
     until_archived(&broker, 7).await;
     site.pass_hours(2);
@@ -287,9 +288,9 @@ async fn a_topic_that_is_made_again_has_nothing_of_the_deleted_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_records_and_filler_are_left_out_and_hold_nothing_up() {
-    // A byte of the queue offset, which no checksum covers, and one of the body. A queue that is built again has filler
-    // there.
-    for (byte, rebuilds) in [(27, false), (200, false), (200, true)] {
+    // A queue that is built again has filler in place of the damaged record.
+    let (in_queue_offset, in_body) = (27, 200);
+    for (byte, rebuilds) in [(in_queue_offset, false), (in_body, false), (in_body, true)] {
         let site = Site::new();
         let broker = site.broker(&[]).await;
         broker.create_topic("T", 1).await;
@@ -317,6 +318,7 @@ async fn damaged_records_and_filler_are_left_out_and_hold_nothing_up() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_queue_entry_keeps_no_message_out_of_the_archive() {
+    // An erased entry, a log offset far beyond the log, and a size that is one too small.
     let changes: [fn(&mut [u8]); 3] = [
         |entry| entry.fill(0),
         |entry| entry[2] = 1,

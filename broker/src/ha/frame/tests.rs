@@ -112,8 +112,8 @@ proptest! {
             let (header, payload) = frame.encode();
             [&header[..], &payload].concat()
         }).collect();
-let mut received = BytesMut::new();
-let mut decoded = Vec::new();
+        let mut received = BytesMut::new();
+        let mut decoded = Vec::new();
         for piece in encoded.chunks(cut) {
             received.put_slice(piece);
             while let Some(frame) = Frame::decode(&mut received).unwrap() {
@@ -158,13 +158,15 @@ fn a_block_of_a_rocketmq_master_is_not_a_greeting() {
     let greeting = Greeting { challenge: [7; 32] };
     let mut bytes = greeting.encode();
     assert_eq!(Greeting::decode(&bytes), Some(greeting));
+    // A RocketMQ master begins each block with its log offset.
     bytes[..8].copy_from_slice(&4096_i64.to_be_bytes());
     assert_eq!(Greeting::decode(&bytes), None);
 }
 
 #[test]
 fn a_frame_that_is_too_long_is_refused_as_soon_as_its_header_arrives() {
-    let mut bytes = encode_header(4, [0; 3], &[]);
+    let data_kind = 4;
+    let mut bytes = encode_header(data_kind, [0; 3], &[]);
     let len = MAX_PAYLOAD_LEN + 1;
     bytes[..4].copy_from_slice(&(len as u32).to_be_bytes());
     let sum = crc32fast::hash(&bytes[..HEADER_LEN - 4]);

@@ -421,7 +421,8 @@ fn tables_from_elsewhere_replace_those_of_every_replica() {
 
 #[test]
 fn an_optional_change_of_a_later_release_does_not_hide_the_next_one() {
-    let mut bytes = vec![42, 7, 3, b'n', b'e', b'w'];
+    let (optional_kind, inner_kind, content_len) = (42, 7, 3);
+    let mut bytes = vec![optional_kind, inner_kind, content_len, b'n', b'e', b'w'];
     Change::timer_done(5).encode(&mut bytes);
     let changes = decode_changes(&bytes).unwrap();
     assert!(matches!(changes[0], Change::Optional { kind: 7, .. }));

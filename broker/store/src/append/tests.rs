@@ -97,5 +97,6 @@ fn the_end_mark_is_kept_if_a_file_is_full_right_after_a_start() {
     assert_eq!(outcomes[0].as_ref().unwrap().physical_offset.get(), FILE);
     let mut mark = [0; 8];
     log.read_cold(PhysicalOffset(end), &mut mark, true).unwrap();
+    // The 1000 bytes that are left, and the end mark's magic number.
     assert_eq!(mark, [0, 0, 3, 0xE8, 0xCB, 0xD4, 0x31, 0x94]);
 }

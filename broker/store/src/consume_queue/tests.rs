@@ -80,7 +80,11 @@ fn check_queues(name: &str) {
 fn check_unit(expected: &Value, unit: &ExtUnit) {
     assert_eq!(unit.tags_code, number(&expected["tagsCode"]));
     assert_eq!(unit.store_timestamp, number(&expected["msgStoreTime"]));
-    assert_eq!(20 + unit.bit_map.len() as i64, number(&expected["size"]));
+    let header_len = 20;
+    assert_eq!(
+        header_len + unit.bit_map.len() as i64,
+        number(&expected["size"])
+    );
     let hex: String = unit.bit_map.iter().map(|b| format!("{b:02x}")).collect();
     assert_eq!(
         hex,
@@ -267,8 +271,8 @@ fn a_floor_hides_late_entries_too_and_deletes_no_file() {
     assert_eq!(queue.min_offset(), 15);
     // The entries in between become filler.
     fill(&queues, 30..40);
-    for (floor, first) in [(1_900, 19), (2_500, 20), (3_001, 31), (4_000, 40)] {
-        queues.set_low_watermark("t", floor).unwrap();
+    for (low_watermark, first) in [(1_900, 19), (2_500, 20), (3_001, 31), (4_000, 40)] {
+        queues.set_low_watermark("t", low_watermark).unwrap();
         assert_eq!(queue.min_offset(), first);
     }
     assert_eq!(queue.clean(0).unwrap(), 0);
@@ -589,6 +593,7 @@ fn a_queue_ends_at_a_gap_left_by_a_power_cut() {
     fill(&loaded(&config), 0..29);
     let path = folder.path().join("consumequeue/t/0/00000000000000000200");
     let mut bytes = std::fs::read(&path).unwrap();
+    // Erases the entries 13 and 14.
     bytes[60..100].fill(0);
     std::fs::write(&path, bytes).unwrap();
     let queues = ConsumeQueues::new(&config, Arc::new(RealDisk));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use minimq_protocol::hash::index_key_hash;
 use minimq_protocol::message::RecordRef;
+use minimq_protocol::sys_flag::message::{TRANSACTION_PREPARED, TRANSACTION_ROLLBACK};
 use serde_json::Value;
 
 use super::*;
@@ -42,7 +43,7 @@ fn check_queries(index: &Index, manifest: &Value) {
             .query(topic, key, max, number("begin"), number("end"))
             .unwrap();
         found.physical_offsets.sort_unstable();
-        let expected: Vec<i64> = rows_or_none(&row["physicalOffsets"]);
+        let expected: Vec<i64> = distinct_offsets(&row["physicalOffsets"]);
         assert_eq!(found.physical_offsets, expected, "{topic}#{key}");
         if !expected.is_empty() {
             assert_eq!(
@@ -58,7 +59,7 @@ fn check_queries(index: &Index, manifest: &Value) {
 }
 
 /// The records found, each once. 4.9.8 finds records twice that it added again after a crash.
-fn rows_or_none(list: &Value) -> Vec<i64> {
+fn distinct_offsets(list: &Value) -> Vec<i64> {
     let mut found: Vec<i64> = list
         .as_array()
         .unwrap()
@@ -179,6 +180,7 @@ fn a_slow_flush_does_not_undo_that_of_the_full_file() {
     index.put_keys(&[key(1)]).unwrap();
     index.write_out().unwrap();
     let filler = index.clone();
+    // While the first flush is under way, three more keys fill the file and begin the next one.
     disk.before_change(0, move || filler.put_keys(&[2, 3, 4].map(key)).unwrap());
     for _ in 0..2 {
         index.flush().unwrap();
@@ -233,9 +235,9 @@ fn an_index_continues_after_any_record_without_duplicates_or_gaps() {
 fn unflushed_files_are_dropped_after_a_crash_and_made_again_from_the_log() {
     let golden = GoldenStore::unpack("killed");
     let checkpoint = std::fs::read(golden.root().join("checkpoint")).unwrap();
-    let flushed = i64::from_be_bytes(checkpoint[16..24].try_into().unwrap());
+    let index_timestamp = i64::from_be_bytes(checkpoint[16..24].try_into().unwrap());
     let index = empty(&golden.config(), &golden.root());
-    index.load(false, flushed).unwrap();
+    index.load(false, index_timestamp).unwrap();
     let left = files(&golden.root()).len();
     assert!(left < 5, "the newest file was not flushed by 4.9.8");
     assert!(index.needed_from() > 0);
@@ -248,7 +250,9 @@ fn a_damaged_file_is_made_again_after_a_crash() {
     let golden = GoldenStore::unpack("clean");
     let last = files(&golden.root()).pop().unwrap();
     let mut bytes = std::fs::read(&last).unwrap();
-    bytes[440 + 20 * 50..440 + 20 * 60].fill(0);
+    // The entries, of 20 bytes each, follow a header of 40 bytes and 100 slots of 4.
+    let entry_at = |number: usize| 440 + 20 * number;
+    bytes[entry_at(50)..entry_at(60)].fill(0);
     std::fs::write(&last, bytes).unwrap();
     let index = empty(&golden.config(), &golden.root());
     index.load(false, i64::MAX).unwrap();
@@ -309,11 +313,11 @@ fn keys_are_separated_by_spaces() {
         assert_eq!(query(key), [0; 0], "{key}");
     }
     record.physical_offset = PhysicalOffset(170);
-    record.sys_flag = 0xC;
+    record.sys_flag = TRANSACTION_ROLLBACK;
     index.put(&record).unwrap();
     assert_eq!(query("u"), [70], "a rolled-back record is not indexed");
-    // Only hashes are compared, as in 4.9.8. The client compares the keys.
-    (record.sys_flag, record.keys) = (0x4, "AaAa");
+    // "AaAa" and "BBBB" have the same Java hash. As in 4.9.8, the index compares only hashes, and the client the keys.
+    (record.sys_flag, record.keys) = (TRANSACTION_PREPARED, "AaAa");
     index.put(&record).unwrap();
     assert_eq!(query("BBBB"), [170]);
 }

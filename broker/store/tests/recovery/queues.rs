@@ -82,6 +82,7 @@ fn a_queue_entry_beyond_the_end_of_the_log_loses_no_message() {
         let (config, _) = cases_store(folder.path());
         let path = folder.path().join(format!("consumequeue/ST2/0/{:020}", 0));
         let mut bytes = std::fs::read(&path).unwrap();
+        // A high byte of the log offset in the last of the five entries.
         bytes[4 * 20 + 1] = 0x40;
         std::fs::write(&path, bytes).unwrap();
         set_abort(folder.path(), abort);

@@ -17,6 +17,7 @@ use minimq_store::{
     QueueOffset, StoreClock, StoreConfig, StoreError,
 };
 
+/// A record that recovery has passed to [`NotedQueues`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Noted {
     pub at: i64,
@@ -92,7 +93,11 @@ impl Derived for NotedQueues {
     }
 }
 
-/// Small files, so that several are needed.
+/// The last byte of the checkpoint's first timestamp. RocketMQ updates that timestamp but not our copy of it, so a
+/// change of this byte makes the store believe that another broker has used it.
+pub const ROCKETMQ_TIMESTAMP_BYTE: usize = 7;
+
+/// Small files, so that several are needed: 16,384 bytes of log, 20 queue entries of 20 bytes, or 39 keys.
 pub fn small_config(root: impl Into<PathBuf>) -> StoreConfig {
     let mut config = StoreConfig::new(root);
     config.mapped_file_size_commit_log = 16 * 1024;

@@ -103,7 +103,7 @@ pub fn log_bytes(store: &Store, from: i64) -> Vec<u8> {
     bytes
 }
 
-/// Appends a part of a master's log to `copy` at `at`, in a single call.
+/// Appends a part of a master's log to `copy` at `at`, and waits for room if necessary.
 pub fn copy_log(copy: &Store, mut at: PhysicalOffset, mut bytes: &[u8]) {
     loop {
         let appended = copy.log_store().append_records(at, bytes).unwrap();

@@ -68,7 +68,7 @@ fn lose_journal(config: &Path) {
             // It becomes a message of another topic, without the origin that precedes the length of its body.
             bytes[place(record.topic().as_bytes())] = b'X';
             bytes[place(record.body()) - 12..][..8].fill(0);
-            // Its seal would tell of that.
+            // The seal would now show damage, so an ordinary property of the same length replaces it.
             let end = record.physical_offset() as usize % bytes.len() + record.size();
             bytes[end - SEAL_LEN..end].copy_from_slice(b"a-property\x01not-seals");
         }
