@@ -144,7 +144,7 @@ struct Server {
     role: Role,
     addr: String,
     keys: Keys,
-    /// Of its last start.
+    /// The process of its last start, which may have ended.
     program: Option<Program>,
     is_running: bool,
 }
@@ -202,6 +202,7 @@ impl TestCluster {
         for id in 0..=self.setup.slaves {
             let name = self.define_broker(set, id);
             self.start(&name);
+            // Waiting for a master makes the first broker the master of an elected set.
             self.master(set);
         }
     }
@@ -294,7 +295,7 @@ impl TestCluster {
         self.wait_until_listed(broker, &Command::request(request::GET_BROKER_CLUSTER_INFO));
     }
 
-    /// For an elected set. The master is one of the members.
+    /// Waits until an elected set has this many members in sync, including its master.
     pub(crate) fn wait_until_in_sync(&self, set: &str, members: usize) {
         WAIT.until("the slaves are in sync", || {
             let state = self.ok(&format!("getSyncStateSet -b {set}"));
@@ -360,12 +361,12 @@ impl TestCluster {
         &self.servers[name].addr
     }
 
-    /// The addresses of those that run.
+    /// The addresses of the running brokers.
     pub(crate) fn brokers(&self) -> impl Iterator<Item = &str> {
         self.running(Role::Broker).map(|name| self.addr(name))
     }
 
-    /// As clients take them.
+    /// The addresses of the name servers, in the form of `namesrvAddr`.
     pub(crate) fn name_servers(&self) -> String {
         self.name_servers.join(";")
     }

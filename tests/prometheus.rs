@@ -105,18 +105,18 @@ fn without_limits(expression: &str) -> String {
     kept.join(" ")
 }
 
-fn of_alerts() -> Vec<String> {
+fn alert_expressions() -> Vec<String> {
     let alerts = std::fs::read_to_string(at_root("conf/prometheus/alerts.yml")).unwrap();
     let expressions = alerts
         .lines()
         .filter_map(|line| line.trim().strip_prefix("expr: "));
-    // This series only exists if others are left out.
+    // A healthy cluster lacks this series: it exists only once the broker has left other series out.
     let always = expressions.filter(|text| !text.contains("series_left_out"));
     always.map(without_limits).collect()
 }
 
 /// The expressions of the dashboard's panels and variables.
-fn of_dashboard() -> Vec<String> {
+fn dashboard_expressions() -> Vec<String> {
     let dashboard = std::fs::read_to_string(at_root("conf/grafana/minimq.json")).unwrap();
     let dashboard: Value = serde_json::from_str(&dashboard).unwrap();
     let list = |of: &Value| of.as_array().cloned().unwrap_or_default();
@@ -132,7 +132,7 @@ fn of_dashboard() -> Vec<String> {
         };
         let inside = query.strip_prefix("label_values(").unwrap();
         let (series, label) = inside.strip_suffix(')').unwrap().rsplit_once(", ").unwrap();
-        // Without the label both sides are the same series, and the result is empty.
+        // This has a result only if the series has the label. Otherwise both sides match, and `unless` removes all.
         asked.push(format!(
             "count by ({label}) ({series}) unless count({series})"
         ));
@@ -149,6 +149,7 @@ fn of_dashboard() -> Vec<String> {
 
 /// Sends messages that are consumed, that a filter keeps or drops, and that the broker refuses.
 async fn send(producer: &Producer) {
+    // The filter `sequence_id.wat` keeps 12 and drops 13.
     for sequence_id in ["12", "13"].iter().cycle().take(64) {
         let message = Message::new("Orders", "x").property("SequenceId", *sequence_id);
         producer.send(message).await.unwrap();
@@ -198,7 +199,7 @@ async fn prometheus_has_data_for_all_alerts_and_dashboards() {
         std::mem::forget(consumer);
     }
 
-    let mut without_data = [of_alerts(), of_dashboard()].concat();
+    let mut without_data = [alert_expressions(), dashboard_expressions()].concat();
     let begun = Instant::now();
     while !without_data.is_empty() {
         let waited = begun.elapsed();
@@ -208,7 +209,8 @@ async fn prometheus_has_data_for_all_alerts_and_dashboards() {
             without_data.retain(|expression| prometheus.query(expression).is_empty());
         });
     }
-    // A server counts as down after a scrape that took longer than the interval.
+    // The name server, the broker and the filter server must be up. This is repeated, because a server counts as down
+    // after a scrape that took longer than the interval.
     let begun = Instant::now();
     loop {
         let up = tokio::task::block_in_place(|| prometheus.query("sum(up)"));
@@ -253,8 +255,10 @@ async fn promtool_objects_only_to_names_that_rocketmq_has_fixed() {
         let has = |name: &&str| pages.iter().any(|page| page.contains(name));
         late.iter().all(has).then_some(pages)
     });
-    let fixed = include_str!("golden/metrics.tsv").lines();
-    let fixed: BTreeSet<&str> = fixed.filter_map(|row| row.split('\t').next()).collect();
+    let rocketmq_names = include_str!("golden/metrics.tsv").lines();
+    let rocketmq_names: BTreeSet<&str> = rocketmq_names
+        .filter_map(|row| row.split('\t').next())
+        .collect();
     let mut objections = BTreeSet::new();
     for page in pages.await {
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -268,7 +272,7 @@ async fn promtool_objects_only_to_names_that_rocketmq_has_fixed() {
         let is_ours = |line: &&str| {
             line.split(' ')
                 .next()
-                .is_some_and(|name| !name.is_empty() && !fixed.contains(name))
+                .is_some_and(|name| !name.is_empty() && !rocketmq_names.contains(name))
         };
         objections.extend(said.lines().filter(is_ours).map(str::to_owned));
     }

@@ -50,8 +50,10 @@ async fn concurrent_sends_wait_for_the_quota_of_each_broker_without_flooding_it(
         .map(|receipt| receipt.unwrap().offset_id)
         .collect();
     assert_eq!(places.len(), 600);
+    // Two brokers take 400 messages a second together, so 600 need about 1.5 s.
     assert!(begun.elapsed() >= Duration::from_millis(1200));
     lab.stored("T", 600);
+    // A producer that retried without waiting would be refused far more often than four times for each message.
     for quota in lab.json("quotaStatus").as_array().unwrap() {
         assert!(quota["limited"].as_i64().unwrap() < 2400, "{quota}");
     }
@@ -178,6 +180,7 @@ async fn consumers_with_uploaded_and_deployed_filters_use_their_own_quotas() {
         consumer.shutdown().await;
     }
     let quotas = admin.quotas(lab.broker(0)).await.unwrap().quotas;
+    // The quotas are those of the group `deployed`, the group `uploaded`, and the account that both use.
     let used: Vec<i64> = quotas.iter().map(|quota| quota.used).collect();
     // A filter server that runs out of time pulls some messages again.
     assert!(

@@ -32,7 +32,7 @@ pub(crate) fn page(name: &str) -> String {
     std::fs::read_to_string(root().join(name)).unwrap()
 }
 
-/// Whether `source` contains `block`, regardless of line breaks.
+/// Whether `source` contains `block`, regardless of white space and of a comma before a closing parenthesis.
 fn stands_in(block: &str, source: &str) -> bool {
     let text = |text: &str| {
         text.split_whitespace()
@@ -347,8 +347,7 @@ fn checkout(folder: &Path, ports: &dyn Fn(&str) -> String) {
         #[cfg(feature = "proxy")]
         ("mqproxy", env!("CARGO_BIN_EXE_mqproxy")),
     ] {
-        // The output is written to a file, in which the start message can be found. A check of the configuration ends
-        // at once.
+        // The output of a server goes to a file, in which `wait_ready` looks for its start message.
         let log = match name {
             "mqadmin" => String::new(),
             _ => format!(" >logs/{name}.$$"),
@@ -496,6 +495,7 @@ fn run_shell_blocks(name: &str, setup: &str) {
         String::from_utf8_lossy(&output.stderr)
     );
     let printed = String::from_utf8_lossy(&output.stdout);
+    // A page shows a refusal as `COMMAND || echo TEXT`, so that text must have been printed.
     for (_, refusal) in script
         .lines()
         .filter_map(|line| line.split_once("|| echo "))

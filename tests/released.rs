@@ -11,7 +11,7 @@ use minimq::{Cluster, Data};
 use minimq_client::{Client, Filter, Message, SendStatus, StartFrom};
 use minimq_common::clock::Clock;
 use minimq_protocol::body::DeployedFilters;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{PopMessageRequest, PullMessageRequest};
 use minimq_protocol::message::split_records;
 use minimq_protocol::{Command as Request, sys_flag};
@@ -26,7 +26,8 @@ use crate::filtersrv::harness::filter_server;
 
 const WAIT: Within = Within::seconds(40);
 
-/// Files of all releases with this ending behind the name of the release.
+/// The files `RELEASE<ending>` of all releases. The name of a release has no dash, so `.tar.gz` does not match
+/// `RELEASE-busy.tar.gz`.
 fn kept(ending: &str) -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
     let entries = std::fs::read_dir(folder).unwrap();
@@ -79,7 +80,8 @@ fn commands_options_and_keys_are_never_removed() {
         let now: HashSet<&str> = text.split([' ', ',', '=', '\n']).collect();
         for word in words.iter().filter(|word| !now.contains(word.as_str())) {
             assert_eq!(kind, "options", "{command} lost the key {word}");
-            // It may be taken without being shown. The second option ends the program before it does anything.
+            // An option may be hidden from the help and still be accepted. The unknown option after it ends the program
+            // before it does anything.
             let output = run(command, &[word, "--no-such-option"]);
             let told = String::from_utf8_lossy(&output.stderr);
             let unknown = format!("unexpected argument '{word}'");
@@ -88,8 +90,8 @@ fn commands_options_and_keys_are_never_removed() {
     }
 }
 
-/// Bodies that a group of this name still gets, sorted.
-async fn rest(client: &Client, group: &str, count: usize) -> Vec<String> {
+/// Consumes as this group until at least `count` messages have come. Returns their bodies, sorted.
+async fn consume_rest(client: &Client, group: &str, count: usize) -> Vec<String> {
     let consumer = client
         .pull_consumer(group)
         .subscribe("Kept", Filter::all())
@@ -166,9 +168,9 @@ async fn gets_all_messages_and_positions(client: &Client) {
         bodies.sort();
         bodies
     };
-    assert_eq!(rest(client, "newcomers", 60).await, expected(1));
+    assert_eq!(consume_rest(client, "newcomers", 60).await, expected(1));
     // This group had consumed the first 40.
-    assert_eq!(rest(client, "readers", 20).await, expected(41));
+    assert_eq!(consume_rest(client, "readers", 20).await, expected(41));
 }
 
 #[test]
@@ -314,7 +316,12 @@ async fn goes_on_with_its_work(store: &Path, notes: &Value) {
             request.ext.push(field, value.to_string().trim_matches('"'));
         }
         let answer = wire.call(&request);
-        assert_eq!(answer.code, 0, "{note}: {}", answer.remark());
+        assert_eq!(
+            answer.code,
+            response::SUCCESS,
+            "{note}: {}",
+            answer.remark()
+        );
     }
     broker.settle().await;
     assert_eq!(bodies(wire, &pull("others", "Paid")), ["committed", "open"]);
@@ -326,10 +333,12 @@ async fn goes_on_with_its_work(store: &Path, notes: &Value) {
         "in 300 days",
     ];
     assert_eq!(bodies(wire, &pull("others", "Timed")), timed[..1]);
+    // Each row moves the clock further, and says how many of the timed messages are due by then.
     for (hours, count) in [(1, 2), (1, 3), (300 * 24, 4)] {
         time.advance(Duration::from_secs(hours * 3600));
         broker.settle().await;
         assert_eq!(bodies(wire, &pull("others", "Timed")), timed[..count]);
+        // After the first hour, the received jobs are visible again, except 0, whose receipt was acknowledged above.
         if count == 2 {
             assert_eq!(bodies(wire, &receive), ["job 2", "job 3"]);
         }
@@ -373,7 +382,7 @@ fn a_catalog_of_a_release_opens_with_its_settings_and_takes_changes() {
         assert!(admin("cluster status").contains("draining"));
         admin("topic alter Limited --set send.rate=8");
         let client = Client::connect(cluster.name_server()).await.unwrap();
-        assert_eq!(rest(&client, "newcomers", 60).await.len(), 60);
+        assert_eq!(consume_rest(&client, "newcomers", 60).await.len(), 60);
         assert!(admin("consumerProgress -g readers").contains("Diff Total: 20"));
         client.shutdown().await;
         cluster.stop().await;

@@ -170,7 +170,8 @@ fn log_records(store: &Path) -> Vec<MessageView> {
         .collect()
 }
 
-/// The broker chooses when to write a snapshot. After another choice, the other tests would pass and prove less.
+/// The other tests rely on what a recording has in its snapshot, in later changes and only in the archive. The recorded
+/// broker chose when to write its snapshot, and after another choice they would pass and prove less.
 #[test]
 fn a_recording_needs_its_snapshot_its_later_changes_and_its_archive() {
     each_recording(RECORDING, async |folder| {
@@ -300,7 +301,7 @@ fn quotas_of_topics_groups_and_accounts_apply() {
             let sent = send_after_large_batch(broker, free_user, free_topic);
             assert_eq!(sent.code, response::SUCCESS, "{}", sent.remark());
 
-            // One answer has at most a tenth of a second's quota.
+            // One answer has at most a tenth of a second's quota. The rates are 20 for `slow` and 30 for `paced`.
             let pulled = |user: &str, group: &str| {
                 messages(User::connect(broker, user).pull(group, free_topic, LEFT.start)).len()
             };
@@ -328,7 +329,7 @@ fn users_sign_in_and_their_policies_decide() {
             ("shop", "Shop-orders", SUCCESS),
             ("shop", "Shop-secrets", NO_PERMISSION),
             ("shop", "News", NO_PERMISSION),
-            // These two entries differ only in their addresses.
+            // The policies for these two topics differ only in the client addresses that they allow.
             ("shop", "Near", SUCCESS),
             ("shop", "Far", NO_PERMISSION),
             ("disabled", "Shop-orders", NO_PERMISSION),

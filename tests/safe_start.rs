@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use minimq_protocol::code::response;
 use minimq_testkit::wait::until;
 use minimq_testkit::{Keys, ON_A_FULL_DISK, Program, ports};
 
@@ -17,6 +18,7 @@ const ACCOUNTS: &str =
     "accounts:\n- accessKey: operator\n  secretKey: a-long-secret\n  admin: true\n";
 
 /// A server on loopback, whose home and working directory is this folder, and whose file has these lines.
+/// `lines` separates them by spaces.
 fn server(program: &str, home: &Path, lines: &str) -> Command {
     std::fs::write(home.join("server.conf"), lines.replace(' ', "\n")).unwrap();
     let mut command = Command::new(program);
@@ -42,6 +44,7 @@ fn run(command: Command) -> Result<String, String> {
     }
 }
 
+/// Runs a program with `-t`, which only checks its configuration.
 fn check(mut command: Command) -> Result<String, String> {
     command.arg("-t");
     run(command)
@@ -49,7 +52,7 @@ fn check(mut command: Command) -> Result<String, String> {
 
 /// Both `-t` and a start fail with these words.
 #[track_caller]
-fn refused(command: impl Fn() -> Command, words: &[&str]) {
+fn assert_refused(command: impl Fn() -> Command, words: &[&str]) {
     for run in [check, run] {
         let said = run(command()).expect_err(words[0]);
         assert!(
@@ -159,13 +162,14 @@ fn a_key_that_asks_for_safety_in_vain_stops_the_start_and_names_a_remedy() {
         ("tls.server.mode=enforce", "enforcing"),
         ("tls.server.need.client.auth=require", "tls.server.certPath"),
     ] {
+        // A refusal names the first key of its row. For the last row, it names the test mode, which ignores that key.
         let key = lines.split('=').next().unwrap();
         let key = if key == "tls.server.need.client.auth" {
             "tls.test.mode.enable"
         } else {
             key
         };
-        refused(|| server(BROKER, home.path(), lines), &[key, remedy]);
+        assert_refused(|| server(BROKER, home.path(), lines), &[key, remedy]);
     }
     assert_eq!(files(home.path()).len(), 1, "only the configuration");
     for lines in [
@@ -203,19 +207,19 @@ fn no_server_ignores_a_security_setting() {
                 "enforcing",
             ),
         ] {
-            refused(|| server(program, home.path(), lines), &[remedy]);
+            assert_refused(|| server(program, home.path(), lines), &[remedy]);
         }
         let with = |words: &[&str], variables: &[(&str, &str)]| {
             let mut command = server(program, home.path(), "tls.enable=true");
             command.args(words).envs(variables.iter().copied());
             command
         };
-        refused(|| with(&["aclEnable=true"], &[]), &["--set"]);
+        assert_refused(|| with(&["aclEnable=true"], &[]), &["--set"]);
         for variable in [
             ("MINIMQ_ACL_ENABLE", "true"),
             ("JAVA_OPT_EXT", "-Xmx1g -Dtls.server.mode=enforcing"),
         ] {
-            refused(|| with(&[], &[variable]), &[variable.0]);
+            assert_refused(|| with(&[], &[variable]), &[variable.0]);
         }
         check(with(
             &[],
@@ -227,7 +231,7 @@ fn no_server_ignores_a_security_setting() {
         ))
         .unwrap();
     }
-    refused(
+    assert_refused(
         || {
             server(
                 FILTER_SERVER,
@@ -242,7 +246,7 @@ fn no_server_ignores_a_security_setting() {
         (FILTER_SERVER, "authConfigPath"),
         (PROXY, "to the brokers"),
     ] {
-        refused(
+        assert_refused(
             || server(program, home.path(), "authenticationEnabled=true"),
             &[remedy],
         );
@@ -297,6 +301,7 @@ fn every_server_checks_its_file_and_calls_no_empty_one_good() {
 
 #[test]
 fn a_store_of_dledger_is_refused_and_stays_as_it_is() {
+    // DLedger's log is found by its usual name in the store, or else by the key that names it.
     for (log, is_named) in [("dledger-n0", false), ("elsewhere", true)] {
         let store = tempfile::tempdir().unwrap();
         let key = format!(
@@ -311,7 +316,7 @@ fn a_store_of_dledger_is_refused_and_stays_as_it_is() {
             );
         }
         let before = files(store.path());
-        refused(
+        assert_refused(
             || broker_command(store.path(), settings.as_slice()),
             &[log, "belongs to DLedger"],
         );
@@ -327,14 +332,14 @@ fn a_broker_without_its_log_does_not_start_and_loses_nothing() {
     let mut broker = start_broker(&store, &[&log]);
     let mut wire = Wire::connect(&broker.address).unwrap();
     wire.send(0, 0, "kept".to_owned()).unwrap();
-    assert_eq!(wire.next().unwrap().code, 0);
+    assert_eq!(wire.next().unwrap().code, response::SUCCESS);
     drop(wire);
     broker.stop();
 
     std::fs::rename(&volume, &away).unwrap();
     std::fs::create_dir(&volume).unwrap();
     let queues = files(&store.join("consumequeue"));
-    refused(
+    assert_refused(
         || broker_command(&store, &[&log]),
         &["volume/commitlog", "Mount its volume"],
     );
@@ -372,7 +377,7 @@ fn variables_in_paths_are_expanded_or_refused() {
             "storePathCommitLog=~/a,${storePathRootDir}/b",
             "storePathCommitLog=HOME/a,HOME/store/b",
         ),
-        // A store that is there must not be left behind.
+        // A folder that is literally named `~/old` exists, so the path is not expanded: its store would be left behind.
         (BROKER, "storePathRootDir=~/old", "storePathRootDir=~/old"),
         (
             NAME_SERVER,
@@ -398,12 +403,13 @@ fn variables_in_paths_are_expanded_or_refused() {
         ),
         ("logDir=~other/logs", "only ~ alone"),
     ] {
-        refused(|| server(BROKER, home, lines), &[lines, named]);
+        assert_refused(|| server(BROKER, home, lines), &[lines, named]);
     }
 }
 
 #[test]
 fn accounts_are_found_below_rocketmq_s_folder_or_beside_the_configuration() {
+    // The columns are the place of the file, the folder in `ROCKETMQ_HOME`, and a further key.
     for (accounts, variable, key) in [
         ("mq/conf/plain_acl.yml", "mq", ""),
         ("mq/conf/plain_acl.yml", "other", "rocketmqHome=mq"),

@@ -52,6 +52,7 @@ fn three_nodes_become_five_and_three_again_and_then_survive_a_loss() {
         WAIT.until("health names the next step", || {
             machines.run("cluster health").out.contains(&removal)
         });
+        // A stopped member still counts until it is removed.
         wait_for_copies(&machines, "3");
         machines.eventually(&removal);
     }

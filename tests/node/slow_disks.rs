@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use minimq_client::{Message, Producer};
+use minimq_protocol::code::response;
 use minimq_testkit::Mount;
 
 use super::*;
@@ -32,13 +33,13 @@ int msync(void *at, size_t n, int how) { wait_for_disk(); return REAL(msync)(at,
 
 const ALL: [usize; 3] = [0, 1, 2];
 
-/// Three nodes with a producer.
-struct Ward {
+/// Three nodes with a producer. Creating the file `slow-N` or `hung-N` gives the disk of node N that fault.
+struct Scene {
     producer: Producer,
     machines: Machines,
 }
 
-impl Ward {
+impl Scene {
     async fn new() -> Self {
         let mut machines = Machines::new(3);
         let library = crate::preload::compile(machines.folder.path(), SICK_DISK);
@@ -69,7 +70,7 @@ impl Ward {
     }
 
     fn probe(&self, machine: usize) -> Run {
-        let port = self.machines.ports[machine] + 15;
+        let port = self.machines.ports[machine] + BROKER_METRICS_OFFSET;
         finish(&mut self.machines.minimq(&format!("probe {port}")))
     }
 
@@ -83,7 +84,7 @@ impl Ward {
         assert!(attempt.await.is_some(), "{what}");
     }
 
-    /// Log, probe and health name the machine and its sickness.
+    /// Waits until the log, the probe and `cluster health` all say that the disk of this machine has this sickness.
     fn assert_names(&mut self, machine: usize, sickness: &str) {
         let text = format!("on {} {sickness}", self.machines.broker(machine));
         self.machines.node(machine).wait_for_output(&text);
@@ -97,56 +98,60 @@ impl Ward {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_master_whose_disk_hangs_is_named_and_replaced_and_comes_back() {
-    let mut ward = Ward::new().await;
-    let master = ward.master();
-    let fault = ward.machines.path(&format!("hung-{master}"));
+    let mut scene = Scene::new().await;
+    let master = scene.master();
+    let fault = scene.machines.path(&format!("hung-{master}"));
     std::fs::write(&fault, "").unwrap();
-    ward.send_until("another master takes sends", || true).await;
-    ward.assert_names(master, "hangs");
-    ward.machines.assert_health(
+    scene
+        .send_until("another master takes sends", || true)
+        .await;
+    scene.assert_names(master, "hangs");
+    scene.machines.assert_health(
         "3 of 3 nodes run. Sends work, but may not survive the loss of a node.",
         &[master],
     );
-    let probe = ward.probe(master);
+    let probe = scene.probe(master);
     assert!(
         probe.status != 0 && !probe.out.contains("no master"),
         "{probe:?}"
     );
-    let health = ward.machines.run("cluster health --stuck 1").out;
+    let health = scene.machines.run("cluster health --stuck 1").out;
     assert!(!health.contains("start the other name servers"), "{health}");
-    assert_says(&ward.machines.run("topic create Other").err, &["hangs"]);
+    assert_says(&scene.machines.run("topic create Other").err, &["hangs"]);
 
-    ward.machines.node(master).kill();
-    ward.machines.node(master).spawn_again();
-    ward.machines
+    scene.machines.node(master).kill();
+    scene.machines.node(master).spawn_again();
+    scene
+        .machines
         .node(master)
         .wait_for_line("check whether that disk hangs");
     std::fs::remove_file(fault).unwrap();
-    let is_back = || ward.machines.is_ready(master);
-    ward.send_until("the node is back", is_back).await;
+    let is_back = || scene.machines.is_ready(master);
+    scene.send_until("the node is back", is_back).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a long scenario; .ci/run runs it"]
 async fn a_slow_master_hands_over_and_leaves_the_set_until_another_node_dies() {
-    let mut ward = Ward::new().await;
-    let slow = ward.master();
-    std::fs::write(ward.machines.path(&format!("slow-{slow}")), "").unwrap();
+    let mut scene = Scene::new().await;
+    let slow = scene.master();
+    std::fs::write(scene.machines.path(&format!("slow-{slow}")), "").unwrap();
     let is_out = || {
-        ward.probe(slow)
+        scene
+            .probe(slow)
             .out
             .contains("It is out of the in-sync set")
     };
-    ward.send_until("the slow node is out", is_out).await;
-    ward.assert_names(slow, "is slow");
-    assert!(!ward.machines.is_ready(slow));
+    scene.send_until("the slow node is out", is_out).await;
+    scene.assert_names(slow, "is slow");
+    assert!(!scene.machines.is_ready(slow));
 
-    let master = ward.master();
+    let master = scene.master();
     assert_ne!(master, slow);
     let other = ALL.into_iter().find(|node| ![slow, master].contains(node));
-    ward.machines.node(other.unwrap()).kill();
-    let is_ready = || ward.machines.is_ready(slow);
-    ward.send_until("the slow node is needed", is_ready).await;
+    scene.machines.node(other.unwrap()).kill();
+    let is_ready = || scene.machines.is_ready(slow);
+    scene.send_until("the slow node is needed", is_ready).await;
 }
 
 #[test]
@@ -167,14 +172,15 @@ fn a_lone_broker_that_does_not_wait_for_its_disk_refuses_sends_while_that_hangs(
         wire.send(1, 0, "one".to_owned()).unwrap();
         wire.next().unwrap()
     };
-    assert_eq!(send().code, 0);
+    assert_eq!(send().code, response::SUCCESS);
     std::fs::write(&fault, "").unwrap();
     WAIT.until("a refusal", || send().remark().contains("the disk hangs"));
     std::fs::remove_file(fault).unwrap();
-    WAIT.until("a send", || send().code == 0);
+    WAIT.until("a send", || send().code == response::SUCCESS);
 }
 
-/// A process that waits for a frozen file system cannot be killed, so this has to be dropped first.
+/// Freezes a file system until it is dropped. Drop it before the nodes: a process that waits for a frozen file system
+/// cannot be killed.
 struct Frozen<'p>(&'p Path);
 
 impl<'p> Frozen<'p> {
@@ -208,7 +214,7 @@ async fn a_lone_node_says_that_its_file_system_is_frozen() {
 
     let frozen = Frozen::new(disk.path());
     assert_ne!(produce(&machines), 0);
-    let monitoring = format!("127.0.0.1:{}", machines.ports[0] + 15);
+    let monitoring = format!("127.0.0.1:{}", machines.ports[0] + BROKER_METRICS_OFFSET);
     machines
         .node(0)
         .wait_for_output("hangs: a write has not finished");

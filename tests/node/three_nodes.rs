@@ -6,6 +6,12 @@ use minimq_testkit::Signal;
 
 use super::*;
 
+/// The exit status of `mqadmin` when a server has refused the request.
+const REFUSED: i32 = 3;
+
+/// Added to the first port of a node.
+const NAME_SERVER_METRICS_OFFSET: u16 = 5;
+
 #[test]
 fn three_nodes_have_users_tls_and_a_catalog_and_say_how_to_use_them() {
     let mut machines = Machines::new(3);
@@ -59,7 +65,7 @@ fn three_nodes_have_users_tls_and_a_catalog_and_say_how_to_use_them() {
     );
     let in_other_group =
         machines.run_bare(&format!("topic consume Orders -g other {as_shop} --tls"));
-    assert_eq!(in_other_group.status, 3, "{in_other_group:?}");
+    assert_eq!(in_other_group.status, REFUSED, "{in_other_group:?}");
     machines.ok("topic create Salaries");
     assert_says(
         &machines
@@ -71,13 +77,13 @@ fn three_nodes_have_users_tls_and_a_catalog_and_say_how_to_use_them() {
         machines
             .run_bare("topic produce Orders unsigned --tls")
             .status,
-        3
+        REFUSED
     );
     assert_eq!(
         machines
             .run_bare("updateKvConfig -s a -k b -v c --tls")
             .status,
-        3
+        REFUSED
     );
     assert_says(
         &machines
@@ -174,7 +180,7 @@ async fn every_node_deletes_a_topic_and_the_audit_log_names_who_has_asked() {
     machines.ok("user create shop -p secret-of-shop -t Super");
     let client = machines.client("shop", "secret-of-shop").await;
     machines.ok("topic create Doomed");
-    // As the tools of RocketMQ 5 do, which ask every member. A new set has its first machine as master.
+    // The tools of RocketMQ 5 ask every member. Machine 0 is the master of a new set, so the slaves are asked first.
     for machine in [2, 1, 0] {
         let (admin, broker) = (client.admin(), machines.broker(machine));
         admin
@@ -218,6 +224,7 @@ async fn consumers_upload_filters_only_with_the_option() {
 fn set_and_apply_work_and_a_key_that_is_changed_later_survives_a_restart() {
     let mut machines = Machines::new(1);
     std::fs::write(machines.path("cluster.yml"), "topics:\n  Applied: {}\n").unwrap();
+    // A new file system has this folder, so the node must accept it in an otherwise empty data folder.
     std::fs::create_dir_all(machines.path("data-0/lost+found")).unwrap();
     let options = "--key cluster.key --apply cluster.yml --set flushDiskType=ASYNC_FLUSH \
                    --set tls.server.mode=permissive --filter-servers 0";
@@ -260,6 +267,7 @@ fn three_nodes_apply_one_file_and_keep_running_while_it_is_wrong() {
         "topics:\n  Applied: {}\ngroups:\n  billing: {}\n",
     )
     .unwrap();
+    // The rename keeps the nodes from reading a half-written file.
     std::fs::rename(machines.path("cluster.new"), machines.path("cluster.yml")).unwrap();
     for machine in 0..3 {
         machines.node(machine).wait_for_line(READY);
@@ -292,8 +300,8 @@ fn only_the_proxy_shows_the_certificate_of_the_operator() {
                 .unwrap();
         connection.complete_io(&mut std::net::TcpStream::connect(("127.0.0.1", port)).unwrap())
     };
-    handshake(machines.ports[0] + 4).unwrap();
-    handshake(machines.ports[0] + 10).unwrap_err();
+    handshake(machines.ports[0] + PROXY_OFFSET).unwrap();
+    handshake(machines.ports[0] + BROKER_OFFSET).unwrap_err();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -309,7 +317,7 @@ async fn a_node_is_ready_only_when_its_name_server_has_the_route_for_new_topics(
     let address = machines.address(0);
     let client = Client::builder().name_servers(address.clone()).build();
     let admin = client.await.unwrap().admin();
-    // As if the registration were late. The next one brings the route back.
+    // Deleting the route imitates a late registration of the broker. The broker's next registration brings it back.
     admin
         .delete_topic_at_name_server(&address, AUTO_CREATE_TOPIC, None)
         .await
@@ -336,7 +344,10 @@ fn a_probe_that_finds_only_the_name_server_does_not_take_the_node_for_ready() {
     machines
         .spawn(0, &[0, 1, 2], "--insecure")
         .wait_for_line("which does not answer");
-    let probe = finish(&mut machines.minimq(&format!("probe {}", machines.ports[0] + 5)));
+    let probe = finish(&mut machines.minimq(&format!(
+        "probe {}",
+        machines.ports[0] + NAME_SERVER_METRICS_OFFSET
+    )));
     assert_eq!(probe.status, 1, "{probe:?}");
     assert_says(&probe.out, &["this node has no vote"]);
 }

@@ -101,7 +101,7 @@ async fn upgrade(mixed_master: MixedMaster) {
                 machines.master() == machine
             });
         }
-        // The catalog needs name servers of both releases to agree.
+        // A change of the catalog shows that name servers of both releases agree with each other.
         machines.eventually(&format!("topic create After{machine}"));
     }
     sends_go_on();

@@ -1,7 +1,7 @@
 //! Access control. The brokers trust every connection from this machine, and so from the proxy.
 
 use minimq_protocol::Command;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::SdkCaller;
 use minimq_proxy::code::*;
 use minimq_proxy::wire::*;
@@ -19,6 +19,7 @@ accounts:
   - { accessKey: the-admin, secretKey: admin-secret, admin: true }
 ";
 
+/// A cluster with [`ACCOUNTS`], and three clients: an unsigned one, the seller and the reader.
 pub(super) async fn guarded(folder: &tempfile::TempDir) -> (Lab, [Sdk; 3]) {
     let file = folder.path().join("plain_acl.yml");
     std::fs::write(&file, ACCOUNTS).unwrap();
@@ -53,7 +54,8 @@ async fn each_call_needs_the_clients_own_signature_and_permission() {
         (nobody.signed("unknown-key", "x"), "No acl config"),
         (nobody.signed("the-seller", "wrong"), "signature"),
         (nobody.signed("the-reader", "wrong"), "signature"),
-        // What an overheard remoting request would give.
+        // The signature of an overheard remoting request, which covers the values of its fields: the key and the topic.
+        // It must not pass as the signature of a date.
         (
             nobody.signing("the-adminT", "the-admin", "admin-secret"),
             "signature",
@@ -81,7 +83,7 @@ async fn each_call_needs_the_clients_own_signature_and_permission() {
     for status in [
         reader.try_send(&[message("T", "x")]).await.status,
         reader.end("T", &open, COMMIT).await,
-        // It would get the messages of open transactions.
+        // A producer's stream gets the messages of open transactions, so it needs the right to publish.
         reader.telemetry(producer_settings(&["T"])).await.1.status,
         reader.try_receive(&receive_request("Other", "T")).await.0,
         reader
@@ -134,7 +136,7 @@ async fn the_signature_of_an_sdk_does_not_administer_a_broker() {
     assert_eq!(
         wire.call(&Command::request_with(request::DESCRIBE_FOR_SDK, &caller))
             .code,
-        0
+        response::SUCCESS
     );
     for code in [
         request::UPDATE_BROKER_CONFIG,

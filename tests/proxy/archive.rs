@@ -7,8 +7,8 @@ use crate::metrics::{metrics, values};
 use crate::mqadmin::failing_consumer::dead_letters;
 use crate::mqadmin::support::{Lab, commit};
 
-/// Returns when the log has none of its present messages.
-fn leave_log(lab: &Lab) {
+/// Sends to another topic until the broker has deleted all that is in the log now.
+fn wait_until_log_is_deleted(lab: &Lab) {
     let figure = |name: &str| -> i64 {
         let status = lab.ok("brokerStatus -b broker-a");
         let line = status.lines().find(|line| line.contains(name)).unwrap();
@@ -25,6 +25,7 @@ fn leave_log(lab: &Lab) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sdks_and_tools_read_the_archive_and_metrics_do_not() {
+    // Old files of the log may be deleted at any hour.
     let hours = Vec::from_iter((0..24).map(|hour| format!("{hour:02}"))).join(";");
     let builder = cluster()
         .set("metricsExporterType", "PROM")
@@ -45,9 +46,10 @@ async fn sdks_and_tools_read_the_archive_and_metrics_do_not() {
         }))
         .await;
     }
-    leave_log(&lab);
+    wait_until_log_is_deleted(&lab);
 
-    // The search for expired messages may read the first segment, which does not have this offset.
+    // With the last segment removed, any read of the group's next message fails and is counted. The first segment would
+    // not do, because the search for expired messages may read it.
     tokio::task::block_in_place(|| commit(&lab, "G", "T", 19));
     let scrape = async || metrics(&lab.cluster.metrics()[1]).await;
     let segments = lab.cluster.data().join("archive/DefaultCluster/broker-a/T");
@@ -105,6 +107,7 @@ async fn sdks_and_tools_read_the_archive_and_metrics_do_not() {
         console.until("/messages?topic=T", "body-19.").await;
     }
 
+    // This time, in milliseconds since 1970, is before all messages.
     lab.ok("resetOffsetByTime -g G -t T -s 1000");
     let request = waiting(push_request("G", "T"));
     let got = sdk.receive(&request, 20).await;

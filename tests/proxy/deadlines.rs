@@ -53,7 +53,8 @@ async fn a_receive_asks_no_further_broker_close_to_its_deadline() {
     let cluster = Arc::new(EmptyCluster::default());
     let config = ServerConfig::new("127.0.0.1:0".parse().unwrap());
     let server = Server::bind(config, cluster.clone()).unwrap().spawn();
-    // So wide a margin stands for slow brokers, and lets the machine's speed decide nothing.
+    // A receive asks no further broker once less than `receive_margin` is left. So the deadlines below, 1000 s and
+    // 99 s, decide the number of polls at any speed of the machine.
     let timings = Timings {
         receive_margin: Duration::from_secs(100),
         max_call_timeout: Duration::from_secs(1000),

@@ -7,18 +7,18 @@ use minimq::Role;
 use minimq_client::Client;
 use minimq_proxy::Proxy;
 use minimq_proxy::code::OK;
-use minimq_proxy::wire::Property;
+use minimq_proxy::wire::{Property, message_type};
 use minimq_testkit::Keys;
 
 use super::sdk::*;
 use super::{WAIT, cluster, start};
 
-const TOPIC: &str = "updateTopic -c DefaultCluster -t T -r 2 -w 2 -a +dedup.window=600";
+const CREATE_TOPIC: &str = "updateTopic -c DefaultCluster -t T -r 2 -w 2 -a +dedup.window=600";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeat_reaches_the_set_of_the_first_copy_through_any_proxy_or_no_set_at_all() {
     let (lab, sdk) = start(cluster().brokers(2)).await;
-    lab.ok(TOPIC);
+    lab.ok(CREATE_TOPIC);
     let proxy =
         Proxy::start(&Keys::proxy().set("namesrvAddr", lab.name_server()).config()).unwrap();
     let other = Sdk::connect(&proxy.local_addr().to_string(), "second").await;
@@ -35,7 +35,9 @@ async fn a_repeat_reaches_the_set_of_the_first_copy_through_any_proxy_or_no_set_
             assert_eq!(sdk.send(message.clone()).await.offset, first.offset);
         }
     }
-    let half = with(message("T", "half"), |system| system.message_type = 4);
+    let half = with(message("T", "half"), |system| {
+        system.message_type = message_type::TRANSACTION
+    });
     // The first may still be rolled back, so the second is a transaction of its own.
     assert_ne!(
         sdk.send(half.clone()).await.transaction_id,
@@ -43,6 +45,7 @@ async fn a_repeat_reaches_the_set_of_the_first_copy_through_any_proxy_or_no_set_
     );
 
     lab.cluster.stop_role(Role::Broker(0)).await.unwrap();
+    // The repeats that belong to the stopped set must fail. At the other set they would be stored again.
     let hasty = sdk.with("grpc-timeout", "300m");
     let mut failed = 0;
     for message in messages.chunks(1) {
@@ -60,7 +63,7 @@ async fn a_repeat_reaches_the_set_of_the_first_copy_through_any_proxy_or_no_set_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn our_client_and_the_proxy_send_a_dedup_id_to_the_same_set() {
     let (lab, sdk) = start(cluster().brokers(2)).await;
-    lab.ok(TOPIC);
+    lab.ok(CREATE_TOPIC);
     let client = Client::connect(lab.name_server()).await.unwrap();
     let producer = client
         .producer("P")

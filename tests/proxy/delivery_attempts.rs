@@ -1,4 +1,5 @@
-//! A client is its id, and a message loses an attempt only if the application may have failed at it.
+//! A client is identified by its id, whichever connection or proxy it uses. A message loses a delivery attempt only if
+//! the application may have failed at it.
 
 use minimq_client::Client;
 use minimq_common::clock::Clock;
@@ -22,7 +23,7 @@ async fn consumer_at(proxy: &Running) -> Sdk {
     Sdk::connect(&proxy.local_addr().to_string(), "worker@1").await
 }
 
-fn of_group() -> HeartbeatRequest {
+fn group_heartbeat() -> HeartbeatRequest {
     HeartbeatRequest {
         group: Resource::named("G"),
         client_type: client_type::PUSH_CONSUMER,
@@ -73,7 +74,7 @@ async fn an_orderly_stop_uses_no_attempt_even_at_a_proxy_that_has_not_seen_the_c
         is_ok(
             &consumer_at(last_proxy)
                 .await
-                .outcome("NotifyClientTermination", &of_group())
+                .outcome("NotifyClientTermination", &group_heartbeat())
                 .await,
         );
     }
@@ -92,16 +93,17 @@ async fn heartbeats_at_a_proxy_that_has_not_seen_the_client_keep_its_messages() 
     let [first, second] = [(); 2].map(|()| Proxy::start(&named(Keys::proxy()).config()).unwrap());
     let consumer = consumer_at(&second).await;
     let other = consumer.with("x-mq-client-id", "other");
-    // The broker looks at its consumers twice a second.
+    // The broker looks for silent consumers twice a second, so it does that at least twice during this poll.
     let request = ReceiveMessageRequest {
         long_polling_timeout: Some(Time::of_ms(1100)),
         ..push_request("G", "T")
     };
     other.send(message("T", "x")).await;
     consumer_at(&first).await.receive(&request, 1).await;
+    // The broker takes a consumer for gone after 60 s of silence. These heartbeats bridge twice that time.
     let mut now_ms = start_ms;
     for _ in 0..5 {
-        is_ok(&consumer.outcome("Heartbeat", &of_group()).await);
+        is_ok(&consumer.outcome("Heartbeat", &group_heartbeat()).await);
         now_ms += 25_000;
         time.set_ms(now_ms);
         other.gets_nothing(&request).await;
@@ -137,7 +139,7 @@ async fn an_extension_in_the_last_attempt_is_a_failure_only_when_it_ends() {
     assert_eq!(letters[0].body, "fails");
 }
 
-/// Sends three small messages. Between them are two of 4 MiB, of which one is stored packed.
+/// Sends three small messages. Between them are two of 4 MiB, of which one is stored compressed.
 async fn send_large_between_small(lab: &Lab, sdk: &Sdk) {
     let client = Client::connect(lab.name_server()).await.unwrap();
     let packing = client.producer("P").build().await.unwrap();
@@ -157,12 +159,13 @@ async fn send_large_between_small(lab: &Lab, sdk: &Sdk) {
 async fn a_message_that_an_sdk_cannot_take_becomes_a_dead_letter_and_harms_no_other() {
     let (lab, sdk) = without_retries().await;
     send_large_between_small(&lab, &sdk).await;
-    for language in ["DOTNET", "HTTP"] {
+    // These SDKs take no gRPC message above 4 MiB.
+    for language in ["DOTNET", NODE_JS_LANGUAGE] {
         let limited = sdk
             .with("x-mq-client-id", language)
             .with("x-mq-language", language);
         for got in limited.receive(&push_request(language, "T"), 3).await {
-            assert_eq!((got.body.len(), attempt(&got)), (5, 1));
+            assert_eq!((got.body.len(), attempt(&got)), ("small".len(), 1));
         }
         dead_letters(&lab, language, 2);
     }
@@ -192,6 +195,6 @@ async fn a_large_message_that_a_client_refuses_does_not_come_for_ever() {
     );
     stream.requests.send_reset(h2::Reason::CANCEL);
     drop(stream);
-    assert_eq!(sdk.receive(&request, 1).await[0].body.len(), 5);
+    assert_eq!(sdk.receive(&request, 1).await[0].body.len(), "small".len());
     dead_letters(&lab, "G", 1);
 }

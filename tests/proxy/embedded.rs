@@ -22,16 +22,18 @@ use crate::mqadmin::support::{Lab, finish, tool};
 /// Brokers advertise this address, and listen only on 127.0.0.1.
 const OUTSIDE: &str = "127.0.0.2";
 
-/// Refuses connections to a port of the outside address.
-fn closed(port: u16) -> TcpSocket {
+/// Connections to this port of the outside address are refused while the socket lives.
+fn block_outside_port(port: u16) -> TcpSocket {
     reserve(SocketAddr::new(OUTSIDE.parse().unwrap(), port)).unwrap()
 }
 
+/// A cluster whose broker cannot be reached at the address that it advertises.
 fn in_container() -> (ClusterBuilder, TcpSocket) {
     let base = ports::free(16);
+    let broker_port = base + 10;
     (
         cluster().ports(Ports::From(base)).set("brokerIP1", OUTSIDE),
-        closed(base + 10),
+        block_outside_port(broker_port),
     )
 }
 
@@ -48,7 +50,7 @@ impl Container {
     fn start(local: &LocalCluster, store: &str, keys: &[&str]) -> Self {
         let proxy = ports::free(5);
         let port = proxy + 3;
-        let outside = closed(port);
+        let outside = block_outside_port(port);
         let (own, metrics) = monitored(Keys::broker(&local.folder().join(store)));
         let own = own
             .set("namesrvAddr", &local.name_servers()[0])
@@ -111,7 +113,7 @@ async fn the_proxy_follows_a_port_that_is_mapped_after_the_start() {
     let local = LocalCluster::start(1);
     let container = Container::start(&local, "store", &[]);
     let mapped = ports::free(1);
-    let _outside = closed(mapped);
+    let _outside = block_outside_port(mapped);
     container.admin(&format!("updateBrokerConfig -k listenPort -v {mapped}"));
     let sdk = Sdk::connect(&container.proxy, "one").await;
     sdk.send(message("T", "x")).await;
@@ -143,7 +145,7 @@ async fn rules_and_the_audit_log_see_the_address_of_the_client() {
     }
     container.program.stop();
     let log = container.program.log() + &container.program.output();
-    // The probes are not among them.
+    // The proxy's own probes of the broker are not audited as refusals.
     let refusals: Vec<_> = log
         .lines()
         .filter(|line| line.contains("audit: refused"))

@@ -8,6 +8,7 @@ use minimq::Role;
 use minimq_proxy::Proxy;
 use minimq_proxy::code::*;
 use minimq_proxy::internal::Timings;
+use minimq_proxy::wire::{COMMIT, message_type};
 use minimq_store::io::SimulatedDisk;
 use minimq_test_servers::{LocalBroker, name_server};
 use minimq_testkit::Keys;
@@ -40,13 +41,16 @@ async fn calls_wait_through_a_failover_and_any_proxy_serves_any_of_them() {
     is_ok(&other.ack("G", &acknowledged).await);
     let open = one
         .send(with(message("T", "committed"), |system| {
-            system.message_type = 4
+            system.message_type = message_type::TRANSACTION
         }))
         .await;
 
     brokers[0].kill();
     // The other proxy still has the old master in its route.
-    let (_, ended) = tokio::join!(one.send(message("T", "after")), other.end("T", &open, 1));
+    let (_, ended) = tokio::join!(
+        one.send(message("T", "after")),
+        other.end("T", &open, COMMIT)
+    );
     is_ok(&ended);
     let mut bodies = BTreeSet::new();
     WAIT.until_async("both messages", async || {
@@ -129,7 +133,7 @@ async fn calls_wait_for_a_silent_name_server_together() {
         ..Timings::default()
     };
     let (proxy, _name_server) = proxy_with_silent_name_server(timings);
-    // One after the other, they would need 30 s.
+    // One after the other, 120 calls of 250 ms would need 30 s, which is twice their deadline.
     let sdk = Sdk::connect(&proxy, "first")
         .await
         .with("grpc-timeout", "15S");

@@ -31,6 +31,7 @@ impl Answer {
         self.json
     }
 
+    /// Asserts an error. Only a gateway timeout (504) may say that the message may be stored.
     #[track_caller]
     fn is(&self, status: u16, words: &str) {
         let message = self.json["message"].as_str().unwrap_or_default();
@@ -225,7 +226,7 @@ async fn a_batch_is_stored_whole_and_a_repeat_only_once() {
         .post("T/batch", &body)
         .await
         .is(400, "idempotency-key");
-    // As a Windows editor saves it.
+    // With a byte order mark and CRLF, as a Windows editor saves it.
     let results = http.post("T/batch", format!("\u{FEFF}{body}\r\n")).await;
     let results = results.ok();
     assert_eq!(results["messages"][0]["duplicate"], true);
@@ -280,7 +281,7 @@ async fn a_message_is_acknowledged_extended_retried_or_rejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn delays_priorities_order_and_the_start_of_a_group_are_honoured() {
-    // No message counts as being in memory, so no topic is young.
+    // A new group gets all messages of a topic that is wholly in memory. With this key, no message counts as in memory.
     let (lab, _) = start(cluster().set("accessMessageInMemoryMaxRatio", "0")).await;
     lab.topic("T", 1);
     let http = Http::of(&lab);
@@ -390,7 +391,7 @@ async fn a_wrong_request_is_refused_by_name_and_stores_nothing() {
         .post("T/messages", "x")
         .await
         .is(400, "Content-Encoding");
-    // A page's GET has no `Origin`, so it must not receive.
+    // A web page can send a GET without `Origin`, so a GET must not receive messages.
     http.ask("GET /v1/topics/T/groups/G/receive", b"")
         .await
         .is(405, "POST");
@@ -401,7 +402,7 @@ async fn a_wrong_request_is_refused_by_name_and_stores_nothing() {
     page.is(403, "Origin");
     assert!(!page.head.contains("access-control"), "{page:?}");
 
-    // A client that writes all before it reads gets the refusal too, and one that asks first sends nothing.
+    // The refusal reaches a client that writes its whole body before it reads, and one that waits for `100 Continue`.
     let oversized = vec![b'x'; 20 << 20];
     http.post("T/messages", &oversized)
         .await
@@ -450,7 +451,7 @@ async fn each_request_needs_its_own_password_and_right() {
     let reader = nobody.user("the-reader:reader-secret");
     seller.post("T/messages", "x").await.ok();
     let got = reader.next(GROUP, "").await;
-    // The last two share the sessions of the requests above.
+    // The last two use the sessions that the seller and the reader have just opened, which must not let them in.
     for stranger in [
         nobody.clone(),
         nobody.with("Authorization", "Bearer token"),
@@ -479,6 +480,7 @@ async fn each_request_needs_its_own_password_and_right() {
     reader.settle("T/groups/G/ack", &got).await.ok();
 
     lab.ok("updateAccountQuota -c DefaultCluster -u the-seller -a +send.bytes=1");
+    // This send passes, and leaves a debt of hours at one byte per second.
     seller.post("T/messages", "x".repeat(10_000)).await.ok();
     let limited = seller.post("T/messages", "x").await;
     limited.is(429, "send.bytes=1");
@@ -577,7 +579,7 @@ async fn a_trickling_request_ends_and_an_outage_says_that_nothing_is_stored() {
     let mut slow_head = TcpStream::connect(&proxy).await.unwrap();
     slow_head.write_all(b"POST /v1/topics").await.unwrap();
     answer_on(slow_head).await.is(408, "empty line");
-    // An idle connection is only closed: a client would take an answer for that of its next request.
+    // An idle connection is closed without a 408, which a client would take for the answer to its next request.
     let mut idle = TcpStream::connect(&proxy).await.unwrap();
     idle.write_all(b"GET /none HTTP/1.1\r\n\r\n").await.unwrap();
     assert_eq!(answer_on(idle).await.status, 404);
@@ -601,7 +603,7 @@ async fn a_fenced_site_says_so() {
     http.post("T/messages", "x").await.ok();
     lab.ok("cluster fence --yes");
     for (path, body) in [("T/messages", "x"), ("T/groups/G/receive", "")] {
-        // The nodes of a fenced site give a request only a few seconds.
+        // The refusal must come without retries, because the nodes of a fenced site give a request only a few seconds.
         let answer =
             tokio::time::timeout(Timings::default().http_timeout / 2, http.post(path, body));
         answer

@@ -8,14 +8,15 @@ use prost::Message as _;
 use super::sdk::*;
 use super::{WAIT, cluster, start};
 
-async fn refusal(sdk: &Sdk) -> (String, String) {
+/// The `grpc-status` and `grpc-message` with which a heartbeat ends.
+async fn end_of_heartbeat(sdk: &Sdk) -> (String, String) {
     let mut stream = sdk.begin("Heartbeat", &[]).await;
     while stream.next::<Outcome>().await.is_some() {}
     stream.end
 }
 
 fn is_exhausted((status, why): (String, String), key: &str) -> bool {
-    status == "8" && why.contains(key)
+    status == grpc_status::RESOURCE_EXHAUSTED && why.contains(key)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -29,11 +30,14 @@ async fn connections_clients_and_streams_are_limited() {
     let address = lab.cluster.proxy().unwrap();
     let second = Sdk::connect(address, "second").await;
     assert_eq!(
-        [refusal(&sdk).await.0, refusal(&second).await.0],
-        ["0", "0"]
+        [
+            end_of_heartbeat(&sdk).await.0,
+            end_of_heartbeat(&second).await.0
+        ],
+        [grpc_status::OK, grpc_status::OK]
     );
     assert!(is_exhausted(
-        refusal(&Sdk::connect(address, "third").await).await,
+        end_of_heartbeat(&Sdk::connect(address, "third").await).await,
         "grpcMaxConnections"
     ));
     is(
@@ -43,7 +47,10 @@ async fn connections_clients_and_streams_are_limited() {
     );
     drop(second);
     WAIT.until_async("a free place", async || {
-        refusal(&Sdk::connect(address, "third").await).await.0 == "0"
+        end_of_heartbeat(&Sdk::connect(address, "third").await)
+            .await
+            .0
+            == grpc_status::OK
     })
     .await;
 
@@ -52,12 +59,14 @@ async fn connections_clients_and_streams_are_limited() {
         open.push(sdk.telemetry(producer_settings(&[])).await);
     }
     assert!(is_exhausted(
-        refusal(&sdk).await,
+        end_of_heartbeat(&sdk).await,
         "grpcMaxConcurrentCallsPerConnection"
     ));
     open.pop();
-    WAIT.until_async("a free stream", async || refusal(&sdk).await.0 == "0")
-        .await;
+    WAIT.until_async("a free stream", async || {
+        end_of_heartbeat(&sdk).await.0 == grpc_status::OK
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -67,7 +76,7 @@ async fn a_refused_http_request_counts_as_open_until_its_body_ends() {
     let mut stalled_uploads = Vec::new();
     WAIT.until_async("the limit", async || {
         stalled_uploads.push(sdk.open_path("/v1/elsewhere").await);
-        is_exhausted(refusal(&sdk).await, LIMIT)
+        is_exhausted(end_of_heartbeat(&sdk).await, LIMIT)
     })
     .await;
 
@@ -75,8 +84,10 @@ async fn a_refused_http_request_counts_as_open_until_its_body_ends() {
         upload.write(&[], true);
         upload.answered().await;
     }
-    WAIT.until_async("a free stream", async || refusal(&sdk).await.0 == "0")
-        .await;
+    WAIT.until_async("a free stream", async || {
+        end_of_heartbeat(&sdk).await.0 == grpc_status::OK
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -113,7 +124,8 @@ async fn waiting_receives_and_bytes_are_limited() {
         "grpcMaxPendingBytes",
     );
     sdk.send(message("T", vec![1; 900_000])).await;
-    // The length alone is enough for the refusal.
+    // Only the gRPC prefix is sent, with a length one above the limit. A send may have `maxMessageSize` (4 MiB) plus
+    // 1 MiB, and any other request 256 KiB.
     for (method, len) in [
         ("SendMessage", (5_u32 << 20) + 1),
         ("AckMessage", (256 << 10) + 1),
@@ -134,6 +146,8 @@ async fn waiting_receives_and_bytes_are_limited() {
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_requests_get_a_status_and_the_proxy_goes_on() {
     let (_lab, sdk) = start(cluster()).await;
+    // Each message has a prefix of a compression flag and four bytes of length. The rows are: protobuf that ends within
+    // a field, no message, a message shorter than its length, and the flag without a `grpc-encoding`.
     for (frames, words) in [
         (&b"\0\0\0\0\x02\x0A\x05"[..], "damaged"),
         (b"", "exactly one"),
@@ -159,7 +173,10 @@ async fn damaged_requests_get_a_status_and_the_proxy_goes_on() {
         NOT_IMPLEMENTED,
         "lite",
     );
-    for (method, request, status) in [("PullMessage", &[][..], "12"), ("Telemetry", b"\xFF", "3")] {
+    for (method, request, status) in [
+        ("PullMessage", &[][..], grpc_status::UNIMPLEMENTED),
+        ("Telemetry", b"\xFF", grpc_status::INVALID_ARGUMENT),
+    ] {
         let mut stream = sdk.begin(method, request).await;
         assert!(
             stream.next::<Outcome>().await.is_none() && stream.end.0 == status,
@@ -223,6 +240,7 @@ async fn damaged_requests_get_a_status_and_the_proxy_goes_on() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_at_both_of_its_limits_is_stored() {
     let (_lab, sdk) = start(cluster()).await;
+    // The most messages of a batch, whose bodies add up to exactly `maxMessageSize` (4 MiB).
     let mut batch = vec![message("T", vec![1; 1024]); 4096];
     let stored = sdk.try_send(&batch).await;
     is_ok(&stored.status);

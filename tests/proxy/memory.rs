@@ -41,7 +41,7 @@ impl Scene {
         }
     }
 
-    async fn shows(&self, name: &str, holds: impl Fn(usize) -> bool) {
+    async fn wait_for_metric(&self, name: &str, holds: impl Fn(usize) -> bool) {
         figures_show(&self.metrics, |text| {
             holds(values(text, name, &[])[0] as usize)
         })
@@ -88,7 +88,7 @@ async fn bodies_and_lists_count_as_they_are_in_memory() {
     let mut stream = scene.sdk.begin("Telemetry", &command.encode_to_vec()).await;
     assert!(stream.next::<Outcome>().await.is_none());
     assert!(stream.end.1.contains("grpcMaxPendingBytes"));
-    scene.shows(PENDING, |bytes| bytes == 0).await;
+    scene.wait_for_metric(PENDING, |bytes| bytes == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -116,6 +116,7 @@ async fn a_consumer_that_does_not_read_holds_its_share_and_loses_no_message() {
         call.answered().await;
         calls.push(call);
     }
+    // The unread responses of one connection may take a quarter of the limit. Two messages have reached that.
     assert!((MIB / 4..MIB / 2).contains(&scene.unread().await));
     let mut got = scene.sdk.receive(&request, 10).await;
     drop(calls);
@@ -124,7 +125,7 @@ async fn a_consumer_that_does_not_read_holds_its_share_and_loses_no_message() {
         got.iter()
             .all(|one| system(one).delivery_attempt == Some(1))
     );
-    scene.shows(UNREAD, |bytes| bytes == 0).await;
+    scene.wait_for_metric(UNREAD, |bytes| bytes == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -145,7 +146,7 @@ async fn settings_wait_for_their_client_to_read_and_others_still_send() {
         (0..20).for_each(|_| stream.write(&command.encode_to_vec(), false));
         streams.push(stream);
     }
-    scene.shows(UNREAD, |bytes| bytes >= MIB).await;
+    scene.wait_for_metric(UNREAD, |bytes| bytes >= MIB).await;
     scene.sdk.send(message("T", "x")).await;
     let request = receive_request("G", "T");
     is(
@@ -170,7 +171,7 @@ async fn sends_that_have_timed_out_count_until_their_broker_reads_them() {
     let names = format!("namesrvAddr={}", scene.cluster.name_server());
     let mut broker = start_broker(store.path(), &[&names, "mappedFileSizeCommitLog=16777216"]);
     let large = [message("T", vec![1; 2 * MIB])];
-    let ends_with = async |sdk: &Sdk, words: &str| {
+    let send_until = async |sdk: &Sdk, words: &str| {
         WAIT.until_async(words, async || {
             sdk.try_send(&large)
                 .await
@@ -181,11 +182,11 @@ async fn sends_that_have_timed_out_count_until_their_broker_reads_them() {
         })
         .await;
     };
-    ends_with(&scene.sdk, "OK").await;
+    send_until(&scene.sdk, "OK").await;
     broker.signal(Signal::STOP);
-    ends_with(&scene.sdk.with("grpc-timeout", "200m"), "wait for brokers").await;
+    send_until(&scene.sdk.with("grpc-timeout", "200m"), "wait for brokers").await;
     broker.signal(Signal::CONT);
-    ends_with(&scene.sdk, "OK").await;
+    send_until(&scene.sdk, "OK").await;
 }
 
 #[cfg(target_os = "linux")]
@@ -200,6 +201,7 @@ async fn memory_is_given_back_when_clients_have_gone() {
     let before = resident();
     let mut leaving = Vec::new();
     let mut staying = Vec::new();
+    // A gRPC message that lacks its last byte, so that the proxy has to keep it.
     let begun = [&[0][..], &60_001_u32.to_be_bytes(), &[0; 60_000]].concat();
     for round in 1..=20 {
         let sdk = Sdk::connect(&scene.proxy.address, "leaving").await;
@@ -211,9 +213,9 @@ async fn memory_is_given_back_when_clients_have_gone() {
             leaving.push(call);
         }
         scene
-            .shows(PENDING, |bytes| bytes == round * 50 * 60_000)
+            .wait_for_metric(PENDING, |bytes| bytes == round * 50 * 60_000)
             .await;
-        // Their memory lies between that of the others.
+        // Their memory lies between that of the leaving clients, so the heap cannot simply shrink at its end.
         let sdk = Sdk::connect(&scene.proxy.address, &format!("staying{round}")).await;
         is_ok(&sdk.route("T").await.status);
         staying.push(sdk);
@@ -251,9 +253,11 @@ async fn a_refusal_that_repeats_is_logged_once_with_a_count() {
 async fn subscriptions_count_for_each_client_and_for_all_until_they_end() {
     const KEPT: &str = "minimq_proxy_subscription_bytes";
     let scene = Scene::with_limit(MIB).await;
+    // A subscription is charged three times its size, about 90 kB here. One client may have a quarter of the limit,
+    // which is two of them, and all clients together have room for eleven.
     let filter = |tag: &str| {
         Some(FilterExpression {
-            kind: 1,
+            kind: FILTER_TAG,
             expression: tag.repeat(30_000),
         })
     };
@@ -261,7 +265,7 @@ async fn subscriptions_count_for_each_client_and_for_all_until_they_end() {
         filter_expression: filter(tag),
         ..receive_request("G", topic)
     };
-    let is_refused = async |sdk: &Sdk, topic| {
+    let assert_refused = async |sdk: &Sdk, topic| {
         is(
             &sdk.try_receive(&request(topic, "a")).await.0,
             TOO_MANY_REQUESTS,
@@ -272,7 +276,7 @@ async fn subscriptions_count_for_each_client_and_for_all_until_they_end() {
     for topic in ["A", "B"] {
         connection.gets_nothing(&request(topic, "a")).await;
     }
-    is_refused(&connection, "C").await;
+    assert_refused(&connection, "C").await;
     // At its limit, a client can still change a filter, or exchange topics.
     connection.gets_nothing(&request("A", "b")).await;
     let mut settings = consumer_settings("G", "C");
@@ -285,7 +289,7 @@ async fn subscriptions_count_for_each_client_and_for_all_until_they_end() {
         other.gets_nothing(&request("A", "a")).await;
         clients.push(other);
     }
-    is_refused(&scene.sdk, "A").await;
+    assert_refused(&scene.sdk, "A").await;
     for client in clients {
         is_ok(
             &client
@@ -293,8 +297,8 @@ async fn subscriptions_count_for_each_client_and_for_all_until_they_end() {
                 .await,
         );
     }
-    scene.shows(KEPT, |bytes| bytes == 0).await;
+    scene.wait_for_metric(KEPT, |bytes| bytes == 0).await;
     scene.sdk.send(message("B", "x")).await;
-    scene.shows(KEPT, |bytes| bytes > 0).await;
+    scene.wait_for_metric(KEPT, |bytes| bytes > 0).await;
     scene.sdk.gets_nothing(&request("A", "a")).await;
 }

@@ -3,7 +3,7 @@
 use minimq_client::Client;
 use minimq_protocol::Command;
 use minimq_protocol::body::FullGroup;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_proxy::code::*;
 use minimq_proxy::wire::*;
 
@@ -15,7 +15,7 @@ use crate::mqadmin::support::Lab;
 fn settings_at(lab: &Lab, broker: usize, group: &str) -> Option<FullGroup> {
     let request = Command::request(request::GET_SUBSCRIPTIONGROUP_CONFIG).with_ext("group", group);
     let answer = Wire::connect(lab.broker(broker)).unwrap().call(&request);
-    (answer.code == 0).then(|| FullGroup::from_json(&answer.body).unwrap())
+    (answer.code == response::SUCCESS).then(|| FullGroup::from_json(&answer.body).unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -97,6 +97,7 @@ async fn a_group_that_is_being_deleted_is_not_copied_back() {
     sdk.gets_nothing(&request).await;
     let admin = Client::connect(lab.name_server()).await.unwrap().admin();
     admin.delete_group(lab.broker(0), "G", true).await.unwrap();
+    // Only the second broker has the group now. This receive must not copy it to the first.
     sdk.with("grpc-timeout", "200m").try_receive(&request).await;
     admin.delete_group(lab.broker(1), "G", true).await.unwrap();
     is(

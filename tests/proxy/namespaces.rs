@@ -35,7 +35,7 @@ async fn topics_groups_and_dead_letters_are_apart_under_the_names_of_classic_cli
     let trial = member_of(&plain, "trial");
     live.send(message("T", "live")).await;
     plain.send(message("T", "plain")).await;
-    // As the SDK for Rust names it.
+    // The SDK for Rust puts the namespace into the resource, and not into the header.
     plain
         .send(Message {
             topic: resource("trial", "T"),

@@ -58,6 +58,9 @@ async fn the_authority_may_be_a_list_of_endpoints() {
     const HEADERS: u8 = 1;
     const RESET: u8 = 3;
     const SETTINGS: u8 = 4;
+    const END_STREAM: u8 = 1;
+    const END_HEADERS: u8 = 4;
+    // The header of an HTTP/2 frame has three bytes of length, the kind, the flags, and four bytes of stream id.
     let frame = |kind, flags, stream, payload: &[u8]| {
         [
             &[0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream],
@@ -67,6 +70,7 @@ async fn the_authority_may_be_a_list_of_endpoints() {
     };
     let cluster = cluster().start().await.unwrap();
     let path = format!("{HEALTH_SERVICE}Check");
+    // In HPACK: `:method: POST`, `:scheme: http`, and `:path` with a literal value.
     let others = [&[0x83, 0x86, 0x04, path.len() as u8], path.as_bytes()].concat();
     for list in LISTS {
         let mut socket = TcpStream::connect(cluster.proxy().unwrap()).await.unwrap();
@@ -74,13 +78,13 @@ async fn the_authority_may_be_a_list_of_endpoints() {
             .write_all(&[PREFACE, &frame(SETTINGS, 0, 0, b"")].concat())
             .await
             .unwrap();
-        // The first call puts the list into the table of HPACK, and the second one refers to it.
+        // The first call puts the list into HPACK's table as `:authority` (0x41), and the second refers to it (0xBE).
         let literal = [&[0x41, list.len() as u8], list.as_bytes()].concat();
         for (stream, authority) in [(1, literal), (3, vec![0xBE])] {
             let block = [authority, others.clone()].concat();
             let call = [
-                frame(HEADERS, 4, stream, &block),
-                frame(DATA, 1, stream, &[0; 5]),
+                frame(HEADERS, END_HEADERS, stream, &block),
+                frame(DATA, END_STREAM, stream, &[0; 5]),
             ];
             socket.write_all(&call.concat()).await.unwrap();
             loop {
@@ -132,6 +136,7 @@ async fn the_server_name_of_tls_may_be_a_list_of_endpoints() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listed_balancer_names_the_client_and_nobody_else_may() {
     let text = &b"PROXY TCP4 192.0.2.7 192.0.2.1 4000 8081\r\n"[..];
+    // Version 2 of the PROXY protocol, from 192.0.2.8:4000 to 192.0.2.1:8081.
     let binary =
         &b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0C\xC0\0\x02\x08\xC0\0\x02\x01\x0F\xA0\x1F\x91"[..];
     let cluster = cluster().without_proxy().start().await.unwrap();
@@ -175,6 +180,7 @@ fn gzip(plain: &[u8]) -> Vec<u8> {
     packer.finish().unwrap()
 }
 
+/// Sends these bytes as a gRPC message whose compression flag is set.
 async fn call_packed(sdk: &Sdk, method: &str, packed: &[u8]) -> Option<Status> {
     let mut stream = sdk.open(method).await;
     let framed = [&[1][..], &(packed.len() as u32).to_be_bytes(), packed].concat();
@@ -231,7 +237,7 @@ async fn compressed_requests_are_served_within_the_limits_of_plain_ones() {
     let mut unknown = sdk.with("grpc-encoding", "snappy").open("QueryRoute").await;
     unknown.answered().await;
     assert!(
-        unknown.end.0 == "12" && unknown.end.1.contains("gzip"),
+        unknown.end.0 == grpc_status::UNIMPLEMENTED && unknown.end.1.contains("gzip"),
         "{:?}",
         unknown.end
     );
@@ -250,9 +256,9 @@ async fn the_health_service_follows_the_cluster() {
             Some(SERVING),
             "",
         ),
-        ("Check", "other", None, "5"),
+        ("Check", "other", None, grpc_status::NOT_FOUND),
         ("Watch", "other", Some(SERVICE_UNKNOWN), ""),
-        ("Other", "", None, "12"),
+        ("Other", "", None, grpc_status::UNIMPLEMENTED),
     ] {
         let mut call = health(&probe, method, service).await;
         assert_eq!((next_status(&mut call).await, &*call.end.0), (status, end));
@@ -299,7 +305,10 @@ async fn a_broker_stops_only_when_its_proxy_has_answered_the_open_calls() {
 
     broker.signal(Signal::TERM);
     assert_eq!(next_status(&mut watch).await, Some(NOT_SERVING));
-    assert_eq!((next_status(&mut watch).await, &*watch.end.0), (None, "14"));
+    assert_eq!(
+        (next_status(&mut watch).await, &*watch.end.0),
+        (None, grpc_status::UNAVAILABLE)
+    );
     WAIT.until("the port closes", || {
         std::net::TcpStream::connect(&address).is_err()
     });
@@ -313,7 +322,7 @@ async fn a_broker_stops_only_when_its_proxy_has_answered_the_open_calls() {
 async fn the_tools_know_which_proxies_serve_are_full_or_have_died() {
     let cluster = cluster().without_proxy().start().await.unwrap();
     let lab = Lab { cluster };
-    let shows = |proxy: &Program, health: Option<&str>| {
+    let wait_for_health = |proxy: &Program, health: Option<&str>| {
         WAIT.until(&format!("{health:?}"), || {
             let status = lab.json("status");
             let mut rows = status["proxies"].as_array().unwrap().iter();
@@ -321,7 +330,7 @@ async fn the_tools_know_which_proxies_serve_are_full_or_have_died() {
             row.and_then(|row| row["health"].as_str()) == health
         });
     };
-    let finds = |words: &str| {
+    let assert_finding = |words: &str| {
         let run = lab.line("clusterDiagnose");
         assert!(run.out.contains(words), "{words}: {run:?}");
     };
@@ -332,18 +341,18 @@ async fn the_tools_know_which_proxies_serve_are_full_or_have_died() {
     let mut full = mqproxy(&lab.cluster, &["grpcMaxConnections=1", "grpcDrainMillis=0"]);
     let sdk = Sdk::connect(&full.address, "one").await;
     sdk.send(message("T", "x")).await;
-    shows(&killed, Some("OK"));
-    shows(&full, Some("TROUBLE"));
-    finds("grpcMaxConnections");
+    wait_for_health(&killed, Some("OK"));
+    wait_for_health(&full, Some("TROUBLE"));
+    assert_finding("grpcMaxConnections");
 
     killed.kill();
-    shows(&killed, Some("AWAY"));
-    finds(&format!("WARN proxy away: proxy {}", killed.address));
+    wait_for_health(&killed, Some("AWAY"));
+    assert_finding(&format!("WARN proxy away: proxy {}", killed.address));
     full.stop();
-    shows(&full, None);
-    finds("ERROR proxy away");
+    wait_for_health(&full, None);
+    assert_finding("ERROR proxy away");
     killed.start_again();
-    shows(&killed, Some("OK"));
+    wait_for_health(&killed, Some("OK"));
     lab.cluster.stop_role(Role::NameServer(0)).await.unwrap();
     lab.cluster.start_role(Role::NameServer(0)).await.unwrap();
     WAIT.until("a new report", || {

@@ -71,6 +71,7 @@ async fn a_proxy_takes_its_port_name_servers_and_certificate_from_the_json_file(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn local_mode_starts_a_broker_that_checks_the_clients() {
+    // The last column is the file's `brokerConfigPath`. Where the command line names the broker's file, that one wins.
     for (program, line, named) in [
         (MQBROKER, "--enable-proxy -pc p.json -c b.conf", "missing"),
         (MQPROXY, "-pm local -pc p.json -bc b.conf", "missing"),
@@ -114,7 +115,8 @@ async fn local_mode_starts_a_broker_that_checks_the_clients() {
 fn what_cannot_be_honoured_stops_the_start_and_the_check() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
-    let refuses = |program, line: &str, words| {
+    // No refusal may print a secret, which is "hidden" in the rows below.
+    let assert_refuses = |program, line: &str, words| {
         for test in ["", " -t"] {
             let line = format!("{line}{test} -n 127.0.0.1:1 --listen 127.0.0.1:0");
             let mut run = Program::spawn(command(folder, program, &line));
@@ -155,12 +157,12 @@ fn what_cannot_be_honoured_stops_the_start_and_the_check() {
         ("grpcServerPort=1", "JSON object"),
     ] {
         write(folder, "p.json", text);
-        refuses(MQPROXY, "-pc p.json", words);
-        refuses(MQBROKER, "--enable-proxy -pc p.json", words);
+        assert_refuses(MQPROXY, "-pc p.json", words);
+        assert_refuses(MQBROKER, "--enable-proxy -pc p.json", words);
     }
-    refuses(MQPROXY, "-pc missing.json", "missing.json");
-    refuses(MQPROXY, "-pm both", "cluster, local");
-    refuses(MQPROXY, "-bc b.conf", "-pm local");
-    refuses(MQBROKER, "--enable-proxy -pm cluster", "mqproxy");
-    refuses(MQBROKER, "--proxyConfigPath p.json", "--enable-proxy");
+    assert_refuses(MQPROXY, "-pc missing.json", "missing.json");
+    assert_refuses(MQPROXY, "-pm both", "cluster, local");
+    assert_refuses(MQPROXY, "-bc b.conf", "-pm local");
+    assert_refuses(MQBROKER, "--enable-proxy -pm cluster", "mqproxy");
+    assert_refuses(MQBROKER, "--proxyConfigPath p.json", "--enable-proxy");
 }

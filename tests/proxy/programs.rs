@@ -5,6 +5,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use minimq::{Ports, Role};
+use minimq_protocol::code::request;
 use minimq_proxy::code::*;
 use minimq_testkit::{Keys, Program, ports};
 use rustls::pki_types::CertificateDer;
@@ -19,7 +20,7 @@ use crate::mqadmin::support::finish;
 
 pub(super) const MQPROXY: &str = env!("CARGO_BIN_EXE_mqproxy");
 
-/// A connection as gRPC makes it.
+/// Opens a TLS connection that offers the same ALPN protocols as gRPC.
 pub(super) async fn secure(
     address: &str,
     trusted: &CertificateDer<'static>,
@@ -50,6 +51,7 @@ pub(super) async fn knock(address: &str, bytes: &[u8]) {
     let _ = socket.read_to_end(&mut Vec::new()).await;
 }
 
+/// The first bytes that an HTTP/2 client sends.
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -75,7 +77,7 @@ async fn mqproxy_serves_tells_its_health_and_stops_with_open_calls() {
     .await;
     knock(
         &proxy.address,
-        &minimq_protocol::Command::request(105).to_frame(),
+        &minimq_protocol::Command::request(request::GET_ROUTEINFO_BY_TOPIC).to_frame(),
     )
     .await;
     proxy.wait_for_output("other clients need that of a name server");
@@ -87,7 +89,10 @@ async fn mqproxy_serves_tells_its_health_and_stops_with_open_calls() {
     cluster.stop_role(Role::NameServer(0)).await.unwrap();
     readiness(&metrics, 503, "no name server").await;
     proxy.stop();
-    assert!(stream.next::<minimq_proxy::wire::Outcome>().await.is_none() && stream.end.0 == "14");
+    assert!(
+        stream.next::<minimq_proxy::wire::Outcome>().await.is_none()
+            && stream.end.0 == grpc_status::UNAVAILABLE
+    );
 }
 
 #[test]
@@ -110,6 +115,7 @@ fn mqproxy_checks_and_prints_its_keys_and_names_what_is_wrong() {
         all.contains("grpcServerPort=18081") && all.contains("bindAddress=127.0.0.1"),
         "{all}"
     );
+    // Each key that the shipped file has as a comment must show its default, except `logDir`.
     let defaults = run("-p").out;
     for line in std::fs::read_to_string(shipped).unwrap().lines() {
         let shown = line.strip_prefix('#').filter(|rest| {
@@ -223,6 +229,7 @@ async fn one_port_takes_tls_and_plain_text_unless_tls_is_enforced() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_moves_its_proxy_to_a_free_port_if_its_own_is_in_use() {
     let base = ports::free(16);
+    // `Ports::From` gives the proxy the fourth port above the base.
     let own = format!("127.0.0.1:{}", base + 4);
     let builder = || {
         crate::cluster_builder()

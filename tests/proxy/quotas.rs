@@ -12,6 +12,7 @@ async fn sends_get_too_many_requests_and_receives_get_fewer_messages() {
     lab.topic("T", 1);
     lab.ok("updateAccountQuota -c DefaultCluster -u the-seller -a +send.bytes=1");
     lab.ok("updateAccountQuota -c DefaultCluster -u the-reader -a +consume.rate=5");
+    // This send passes, and leaves a debt of hours at one byte per second.
     seller.send(message("T", "x".repeat(10_000))).await;
     let refused = seller.try_send(&[message("T", "x")]).await.status;
     is(
@@ -23,6 +24,7 @@ async fn sends_get_too_many_requests_and_receives_get_fewer_messages() {
     for _ in 0..4 {
         other.send(message("T", "x")).await;
     }
+    // A response has at most a tenth of a second's quota, but at least one message.
     for _ in 0..5 {
         let got = reader.receive(&receive_request("G", "T"), 1).await;
         assert_eq!(got.len(), 1);

@@ -2,8 +2,9 @@
 
 use futures_util::future::join_all;
 use minimq_protocol::Command;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{PullMessageRequest, SendMessageRequest};
+use minimq_protocol::sys_flag::message::COMPRESSED;
 use minimq_proxy::code::*;
 use minimq_proxy::wire::*;
 use prost::Message as _;
@@ -71,6 +72,7 @@ async fn a_simple_consumer_acknowledges_and_puts_off() {
     );
     sdk.gets_nothing(&receive_request("G", "T")).await;
 
+    // An empty handle, and one that names an unknown broker.
     for handle in ["", "0 1 1 1 0 broker-z 0 0"] {
         let damaged = with(third.clone(), |system| {
             system.receipt_handle = Some(handle.to_owned())
@@ -114,7 +116,7 @@ async fn a_simple_consumer_that_waits_at_one_broker_gets_the_messages_of_another
             .unwrap()
             .status,
     );
-    // The deadline of the SDK for Rust is its wait.
+    // The SDK for Rust uses its wait as its deadline. The proxy must answer before that deadline all the same.
     sdk.with("grpc-timeout", "2S").gets_nothing(&request).await;
 }
 
@@ -181,6 +183,7 @@ async fn a_push_consumer_gets_the_groups_settings_and_its_failures_end_as_dead_l
         );
     }
     is(&sdk.change("G", &got, 0).await, INVALID_RECEIPT_HANDLE, "");
+    // The push consumer of the SDK for Rust is not told of an invalid handle, because its retries would block it.
     is_ok(
         &sdk.with("x-mq-client-id", "rust")
             .with("x-mq-language", "RUST")
@@ -188,9 +191,11 @@ async fn a_push_consumer_gets_the_groups_settings_and_its_failures_end_as_dead_l
             .await,
     );
 
+    // The Node.js SDK knows only exponential backoff, gets its first settings again because it may miss them, and asks
+    // for wrong delays, which the proxy replaces by those of the group.
     let node = sdk
         .with("x-mq-client-id", "node")
-        .with("x-mq-language", "HTTP");
+        .with("x-mq-language", NODE_JS_LANGUAGE);
     let (mut stream, first) = node.telemetry(consumer_settings("G", "T")).await;
     assert!(
         first
@@ -278,7 +283,7 @@ async fn what_a_cancelled_call_has_taken_is_given_back_and_does_not_count() {
 async fn tags_sql_and_deployed_filters_choose_the_messages() {
     let (lab, sdk) = start(cluster().filter_servers(1)).await;
     lab.topic("T", 1);
-    // The first two tags have the same hash.
+    // "Aa" and "BB" have the same Java hash code, which is all that a queue entry keeps of a tag.
     for (number, tag) in ["Aa", "BB", "C", "D"].into_iter().enumerate() {
         let mut one = with(message("T", tag), |system| {
             system.tag = Some(tag.to_owned())
@@ -294,7 +299,7 @@ async fn tags_sql_and_deployed_filters_choose_the_messages() {
     lab.ok(&format!("filterDeploy divisible {}", module.display()));
     lab.ok("filterAttach divisible -g Deployed -t T --param by=3");
     for (request, bodies) in [
-        (filtered("Tags", 1, "Aa || C"), ["Aa", "C"]),
+        (filtered("Tags", FILTER_TAG, "Aa || C"), ["Aa", "C"]),
         (
             filtered("Sql", FILTER_SQL, "SequenceId BETWEEN 1 AND 2"),
             ["BB", "C"],
@@ -321,7 +326,10 @@ async fn tags_sql_and_deployed_filters_choose_the_messages() {
         filtered("", FILTER_SQL, "a >").filter_expression;
     let (mut stream, answer) = sdk.telemetry(settings).await;
     is(&answer.status, ILLEGAL_FILTER_EXPRESSION, "");
-    assert!(stream.next::<TelemetryCommand>().await.is_none() && stream.end.0 == "3");
+    assert!(
+        stream.next::<TelemetryCommand>().await.is_none()
+            && stream.end.0 == grpc_status::INVALID_ARGUMENT
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -367,12 +375,12 @@ async fn a_body_that_cannot_be_unpacked_becomes_a_dead_letter_with_the_reason() 
         producer_group: "P",
         topic: "T",
         default_topic: "TBW102",
-        sys_flag: 1,
+        sys_flag: COMPRESSED,
         ..Default::default()
     };
     let damaged = Command::request_with(request::SEND_MESSAGE, &header).with_body("no zlib");
     let mut wire = Wire::connect(lab.broker(0)).unwrap();
-    assert_eq!(wire.call(&damaged).code, 0);
+    assert_eq!(wire.call(&damaged).code, response::SUCCESS);
     sdk.send(message("T", "sound")).await;
     assert_eq!(
         sdk.receive(&receive_request("G", "T"), 1).await[0].body,
@@ -397,7 +405,7 @@ async fn tools_show_sdk_clients_with_language_and_version_while_they_live() {
     let (lab, sdk) = start(cluster().brokers(2)).await;
     let node = sdk
         .with("x-mq-client-id", "shop@1")
-        .with("x-mq-language", "HTTP")
+        .with("x-mq-language", NODE_JS_LANGUAGE)
         .with("x-mq-client-version", "1.0.8");
     node.send(message("T", "x")).await;
     let got = sdk.receive(&receive_request("G", "T"), 1).await.remove(0);
@@ -470,7 +478,7 @@ async fn running_consumers_of_both_kinds_get_replayed_dead_letters() {
         (
             "Simple",
             receive_request("Simple", "T"),
-            filtered("Simple", 1, "other"),
+            filtered("Simple", FILTER_TAG, "other"),
         ),
         ("Push", push_request("Push", "T"), push_request("Push", "T")),
     ] {

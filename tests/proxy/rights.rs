@@ -16,6 +16,7 @@ accounts:
   - { accessKey: the-admin, secretKey: the-secret, admin: true }
 ";
 
+/// A cluster with [`ACCOUNTS`], whose proxy has this many places for connections, and as many for clients.
 async fn guarded(folder: &tempfile::TempDir, places: &str) -> (Lab, Sdk) {
     let file = folder.path().join("plain_acl.yml");
     std::fs::write(&file, ACCOUNTS).unwrap();
@@ -31,11 +32,11 @@ fn client(connection: &Sdk, account: &str, id: &str) -> Sdk {
         .with("x-mq-client-id", id)
 }
 
-async fn is_ended(mut stream: Stream, why: &str) {
+async fn assert_ends_unauthorized(mut stream: Stream, why: &str) {
     let last: TelemetryCommand = stream.next().await.unwrap();
     is(&last.status, UNAUTHORIZED, why);
     assert!(stream.next::<TelemetryCommand>().await.is_none());
-    assert_eq!(stream.end.0, "7");
+    assert_eq!(stream.end.0, grpc_status::PERMISSION_DENIED);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,12 +118,12 @@ async fn a_withdrawn_right_ends_the_streams_that_use_it_and_frees_their_places()
 
     let file = folder.path().join("plain_acl.yml");
     std::fs::write(file, ACCOUNTS.replace("T=PUB|SUB", "T=SUB")).unwrap();
-    is_ended(of_producer, "topic:T").await;
+    assert_ends_unauthorized(of_producer, "topic:T").await;
     producer.send(message("U", "x")).await;
 
     lab.ok("deleteAclConfig -c DefaultCluster -a the-owner");
-    is_ended(of_consumer, "No acl config").await;
-    is_ended(of_idle, "No acl config").await;
+    assert_ends_unauthorized(of_consumer, "No acl config").await;
+    assert_ends_unauthorized(of_idle, "No acl config").await;
     for id in ["a", "b", "c"] {
         let next = client(&connection, "the-admin", id);
         WAIT.until_async("a place", async || {

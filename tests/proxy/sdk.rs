@@ -14,6 +14,24 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::WAIT;
 
+/// Values of `grpc-status`. They concern the call itself, unlike the `Status` in a response.
+pub(super) mod grpc_status {
+    pub(crate) const OK: &str = "0";
+    pub(crate) const INVALID_ARGUMENT: &str = "3";
+    pub(crate) const NOT_FOUND: &str = "5";
+    pub(crate) const PERMISSION_DENIED: &str = "7";
+    pub(crate) const RESOURCE_EXHAUSTED: &str = "8";
+    pub(crate) const UNIMPLEMENTED: &str = "12";
+    pub(crate) const UNAVAILABLE: &str = "14";
+}
+
+/// The `kind` of a `FilterExpression` that lists tags.
+pub(super) const FILTER_TAG: i32 = 1;
+/// What the Node.js SDK sends as `x-mq-language`.
+pub(super) const NODE_JS_LANGUAGE: &str = "HTTP";
+/// gRPC puts this many bytes before each message: one that says whether it is compressed, and four with its length.
+const PREFIX_LEN: usize = 5;
+
 #[derive(Clone)]
 pub(super) struct Sdk {
     sender: SendRequest<Bytes>,
@@ -59,9 +77,14 @@ impl Stream {
     pub(super) async fn next<M: prost::Message + Default>(&mut self) -> Option<M> {
         self.answered().await;
         loop {
-            let len = self.buffer.get(1..5).map(|mut len| len.get_u32() as usize);
-            if let Some(len) = len.filter(|len| self.buffer.len() >= 5 + len) {
-                return Some(M::decode(&self.buffer.split_to(5 + len)[5..]).unwrap());
+            let len = self
+                .buffer
+                .get(1..PREFIX_LEN)
+                .map(|mut len| len.get_u32() as usize);
+            if let Some(len) = len.filter(|len| self.buffer.len() >= PREFIX_LEN + len) {
+                return Some(
+                    M::decode(&self.buffer.split_to(PREFIX_LEN + len)[PREFIX_LEN..]).unwrap(),
+                );
             }
             let body = self.body.as_mut().unwrap();
             let Some(Ok(data)) = tokio::time::timeout(WAIT.0, body.data()).await.unwrap() else {
@@ -234,6 +257,7 @@ impl Sdk {
         self.signing("20260101T000000Z", key, secret)
     }
 
+    /// An SDK signs only the date, so `date` may be any text that the test wants signed.
     pub(super) fn signing(&self, date: &str, key: &str, secret: &str) -> Self {
         let signature = base64::prelude::BASE64_STANDARD
             .decode(SigningKey::new(secret).sign([], date.as_bytes()));
@@ -245,6 +269,7 @@ impl Sdk {
             .with("authorization", &value)
     }
 
+    /// Starts a call, and sends no request yet.
     pub(super) async fn open(&self, method: &str) -> Stream {
         self.open_path(&format!("{SERVICE}{method}")).await
     }
@@ -271,6 +296,7 @@ impl Sdk {
         }
     }
 
+    /// Starts a call, and sends its only request. Does not wait for the response.
     pub(super) async fn begin(&self, method: &str, request: &[u8]) -> Stream {
         let mut stream = self.open(method).await;
         stream.write(request, true);
@@ -285,7 +311,7 @@ impl Sdk {
         let mut stream = self.begin(method, &request.encode_to_vec()).await;
         let answer = stream.next().await;
         assert!(
-            stream.next::<A>().await.is_none() && stream.end.0 == "0",
+            stream.next::<A>().await.is_none() && stream.end.0 == grpc_status::OK,
             "{:?}",
             stream.end
         );
@@ -320,6 +346,7 @@ impl Sdk {
             .await
     }
 
+    /// Sends a message, and asserts that it is stored.
     pub(super) async fn send(&self, message: Message) -> SendResult {
         let mut response = self.try_send(std::slice::from_ref(&message)).await;
         is_ok(&response.status);
@@ -327,6 +354,7 @@ impl Sdk {
         response.entries.remove(0)
     }
 
+    /// Ends the transaction of a half message.
     pub(super) async fn end(
         &self,
         topic: &str,
@@ -379,6 +407,7 @@ impl Sdk {
         all
     }
 
+    /// Asserts that one receive finds no message.
     pub(super) async fn gets_nothing(&self, request: &ReceiveMessageRequest) {
         is(
             &self.try_receive(request).await.0,
@@ -402,6 +431,7 @@ impl Sdk {
         response.status
     }
 
+    /// Changes the invisible time of a received message. With 0, it is due again at once.
     pub(super) async fn change(&self, group: &str, message: &Message, ms: i64) -> Option<Status> {
         let request = ChangeInvisibleDurationRequest {
             group: Resource::named(group),
@@ -416,6 +446,7 @@ impl Sdk {
         response.status
     }
 
+    /// Forwards a received message to the dead letters of the group.
     pub(super) async fn forward(&self, group: &str, message: &Message) -> Option<Status> {
         let group = Resource::named(group);
         let topic = message.topic.clone();

@@ -38,6 +38,7 @@ async fn a_route_creates_its_topic_at_all_brokers_and_has_the_address_that_the_c
     let (lab, sdk) = start(cluster().brokers(2).replicas(2)).await;
     let route = sdk.route("New").await;
     is_ok(&route.status);
+    // The protocol's numbers: permission 4 is READ_WRITE, and the types are NORMAL, FIFO, DELAY and TRANSACTION.
     let queues = route.message_queues.iter().map(|queue| {
         let broker = queue.broker.as_ref().unwrap();
         assert_eq!((&broker.endpoints, queue.permission), (&endpoints(), 4));
@@ -59,6 +60,7 @@ async fn a_route_creates_its_topic_at_all_brokers_and_has_the_address_that_the_c
             .as_ref()
             .map(|queue| (queue.id, queue.permission))
     });
+    // Queue -1 stands for any queue of its broker.
     assert_eq!(ids.into_iter().collect::<Vec<_>>(), [Some((-1, 4)); 2]);
 
     is(
@@ -312,6 +314,8 @@ async fn a_wrong_message_is_refused_with_its_own_code_and_the_limits_themselves_
             system.body_encoding = ENCODING_GZIP
         })
     };
+    // The limits are 4096 messages in a batch, 128 properties of 16,384 bytes in all, and 63 bytes of message group.
+    // The bytes 1 and 2 separate stored properties, so a text with them could forge a property.
     for (wrong, code) in [
         (vec![], MESSAGE_CORRUPTED),
         (
@@ -530,7 +534,8 @@ async fn a_transaction_ends_at_a_restarted_proxy() {
     drop(sdk);
     lab.cluster.restart_role(Role::Proxy).await.unwrap();
     let sdk = Sdk::connect(lab.cluster.proxy().unwrap(), "first").await;
-    is_ok(&sdk.end("T", &kept, 0).await);
+    let undecided = 0;
+    is_ok(&sdk.end("T", &kept, undecided).await);
     let of_another = SendResult {
         message_id: dropped.message_id.clone(),
         ..kept.clone()
@@ -568,7 +573,7 @@ async fn every_check_back_goes_to_a_producer_that_can_answer_it() {
         settings.backoff_policy.unwrap().exponential.is_some()
             && settings.metric == Some(Metric { on: false })
     );
-    // One has no checker, and the other has no stream.
+    // Two producers that cannot answer a check: the first has no checker, and the second has no stream.
     let _plain = sdk
         .with("x-mq-client-id", "plain")
         .telemetry(producer_settings(&["T"]))
@@ -687,5 +692,5 @@ async fn a_check_back_that_is_too_large_for_an_sdk_does_not_break_its_stream() {
         .unwrap()
         .recover_transaction
         .unwrap();
-    assert_eq!(asked.message.unwrap().body.len(), 5);
+    assert_eq!(asked.message.unwrap().body.len(), "small".len());
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use minimq_protocol::perm::{READ, WRITE};
 use minimq_proxy::code::*;
 use minimq_proxy::internal::{self, Timings};
 use minimq_proxy::wire::*;
@@ -67,30 +68,30 @@ async fn sends_and_receives_follow_permissions() {
         ))
     };
     let request = receive_request("G", "T");
-    permit(0, 4);
+    permit(0, READ);
     is(
         &sdk.try_send(&[in_group(0)]).await.status,
         FORBIDDEN,
         "no writable queue",
     );
-    permit(0, 2);
+    permit(0, WRITE);
     sdk.send(in_group(0)).await;
     is(
         &sdk.try_receive(&request).await.0,
         FORBIDDEN,
         "no readable queue",
     );
-    permit(0, 6);
+    permit(0, READ | WRITE);
     assert_eq!(sdk.try_receive(&request).await.1.len(), 1);
 
-    permit(0, 4);
-    permit(1, 6);
+    permit(0, READ);
+    permit(1, READ | WRITE);
     sdk.send(in_group(1)).await;
     assert_eq!(
         system(&sdk.receive(&request, 1).await[0]).store_host,
         lab.broker(1)
     );
-    permit(0, 2);
+    permit(0, WRITE);
     sdk.gets_nothing(&request).await;
 }
 
@@ -132,7 +133,8 @@ async fn the_largest_body_follows_the_brokers_unless_the_proxy_has_its_own() {
     };
     let send = async |sdk: &Sdk, len| sdk.try_send(&[message("T", vec![1_u8; len])]).await.status;
     is_ok(&send(&sdk, 1).await);
-    // The first step is within what the proxy reads, and the second is beyond it. The other broker refuses both.
+    // The proxy reads requests of up to the limit that it knows, 4 MiB, plus 1 MiB. The first size is within that, and
+    // the second beyond it. The other broker refuses both.
     for bytes in [4 * MIB + 1, 6 * MIB] {
         limit(1, bytes);
         is_ok(&send(&sdk, bytes).await);
@@ -167,6 +169,7 @@ async fn a_new_topic_and_the_settings_of_a_group_stay_in_one_cluster() {
     .await;
     let unset = through_proxy(&lab, &[]).await;
     let named = through_proxy(&lab, &["rocketMQClusterName=Second"]).await;
+    // A new topic gets four queues at each broker of one cluster. Second has two brokers, and First has one.
     for (sdk, topic, queues) in [(&inside, "A", 8), (&named, "B", 8), (&unset, "C", 4)] {
         assert_eq!(
             sdk.route(topic).await.message_queues.len(),
@@ -182,6 +185,7 @@ async fn a_new_topic_and_the_settings_of_a_group_stay_in_one_cluster() {
     );
     misspelt.send(message("A", "x")).await;
 
+    // Topic C is in the cluster First, so this setting does not apply to it.
     lab.ok("updateSubGroup -c Second -g G -o true");
     let settings = inside
         .telemetry(consumer_settings("G", "C"))

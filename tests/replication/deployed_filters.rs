@@ -29,7 +29,8 @@ fn version(number: u32) -> String {
     )
 }
 
-/// Sends four numbers to one queue, the first of them last. Returns whether a slave has them too.
+/// Sends four numbers to one queue in descending order, so that the arrival of `first` shows that all four have been
+/// filtered. Returns whether a slave has them too.
 async fn send_four(producer: &Producer, first: u32) -> bool {
     let message = |n: u32| Message::new(TOPIC, n.to_string()).property("n", n.to_string());
     let sent = producer
@@ -45,6 +46,7 @@ async fn a_hundred_switches_lose_no_match_and_let_nothing_else_through() {
     let (_servers, addresses) = quick_name_servers(folder.path());
     let (client, mut brokers) =
         elected_set(folder.path(), &addresses, &["brokerRole=SYNC_MASTER"]).await;
+    // The first master has two filter servers, and each slave has one.
     let mut servers = [0, 0, 1, 2].map(|at| filter_server(&brokers[at].address, &[]));
     let (admin, producer) = (client.admin(), client.producer("P").build().await.unwrap());
     for number in [1, 2] {
@@ -127,6 +129,7 @@ async fn a_hundred_switches_lose_no_match_and_let_nothing_else_through() {
             let got = got.lock();
             got.contains(&first) && got.contains(&(first + version))
         });
+        // Only the other version keeps this number.
         assert!(
             !got.lock().contains(&(first + 3 - version)),
             "round {round}"

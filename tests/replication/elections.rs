@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use minimq_client::{Client, Message, SendStatus};
 use minimq_namesrv::Running;
+use minimq_protocol::code::response;
 use minimq_protocol::refusal::FORWARDED;
 use minimq_test_servers::{name_server, name_server_with_heartbeat_timeout};
 use minimq_testkit::Keys;
@@ -18,7 +19,8 @@ use super::mixed_workload::{Work, send_request};
 use super::{WAIT, log};
 use crate::broker_process::{Wire, broker_command};
 
-/// Shorter than usual, but long enough for the pauses of a process on a busy machine.
+/// How long a broker may be silent before the name servers take it for dead. Shorter than usual, but long enough
+/// for the pauses of a process on a busy machine.
 const SILENCE: Duration = Duration::from_secs(3);
 /// Only a debug build takes a shorter lease.
 const LEASE: Duration = Duration::from_secs(if cfg!(debug_assertions) { 3 } else { 6 });
@@ -85,7 +87,7 @@ pub(crate) async fn in_sync(client: &Client, name_servers: &str, wanted: usize) 
         .await;
 }
 
-/// Which broker answers, once so many more messages are copied.
+/// Waits until more messages are copied to a slave, and returns the address of the broker that took the last one.
 pub(crate) fn master_of(load: &Load) -> String {
     until_more_copied(|| load.sent.lock().copied.len());
     load.sent.lock().copied.last().unwrap().id.host.to_string()
@@ -136,7 +138,7 @@ async fn a_lost_master_is_replaced_and_nothing_acknowledged_is_lost() {
     assert_ne!(second, third);
     println!("messages are taken {:?} after a stop", begun.elapsed());
 
-    // The one that is left in sync answers, so the master goes on.
+    // Without name servers, the master goes on as long as the other member of its in-sync set answers.
     in_sync(2).await;
     assert_eq!(work.check().await, 0, "messages that arrived twice");
     for server in servers {
@@ -188,7 +190,7 @@ async fn start_set(name_servers: &str, start: impl Fn(usize) -> Program) -> (Cli
     // The master learns of the in-sync set a moment after the name servers.
     let mut wire = Wire::connect(&brokers[0].address).unwrap();
     WAIT.until("a master that takes messages", || {
-        wire.call(&send_request("Probe", "x", "")).code == 0
+        wire.call(&send_request("Probe", "x", "")).code == response::SUCCESS
     });
     (client, brokers)
 }
@@ -236,7 +238,7 @@ async fn a_producer_with_the_old_route_loses_no_send_to_a_handover() {
         let answer = send();
         assert_eq!(
             (answer.code, answer.ext.get("queueOffset")),
-            (0, Some(&*offset.to_string())),
+            (response::SUCCESS, Some(&*offset.to_string())),
             "{}",
             answer.remark()
         );
@@ -262,14 +264,19 @@ async fn consumers_of_an_elected_async_master_see_only_what_the_slaves_have() {
     )
     .await;
     let mut wire = Wire::connect(&brokers[0].address).unwrap();
-    assert_eq!(wire.call(&send_request("T", "copied", "")).code, 0);
-    WAIT.until("the first message", || wire.pull(0, 0).code == 0);
-    brokers[1].kill();
-    assert_eq!(wire.call(&send_request("T", "not on all", "")).code, 0);
     assert_eq!(
-        wire.pull(0, 1).code,
-        minimq_protocol::code::response::PULL_NOT_FOUND
+        wire.call(&send_request("T", "copied", "")).code,
+        response::SUCCESS
     );
+    WAIT.until("the first message", || {
+        wire.pull(0, 0).code == response::SUCCESS
+    });
+    brokers[1].kill();
+    assert_eq!(
+        wire.call(&send_request("T", "not on all", "")).code,
+        response::SUCCESS
+    );
+    assert_eq!(wire.pull(0, 1).code, response::PULL_NOT_FOUND);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -311,10 +318,10 @@ async fn a_damaged_set_waits_for_all_members_and_loses_only_what_none_of_them_ha
         });
     }
     WAIT.until("all have the messages", || {
-        wire.call(&send_request("Probe", "x", "")).code == 0
+        wire.call(&send_request("Probe", "x", "")).code == response::SUCCESS
     });
     brokers.iter_mut().for_each(Program::kill);
-    let restart_without = |id: usize, bodies: &[&str]| {
+    let restart_with_damaged = |id: usize, bodies: &[&str]| {
         let path = folder.path().join(format!("b{id}/commitlog/{:020}", 0));
         let mut log = std::fs::read(&path).unwrap();
         for body in bodies {
@@ -326,9 +333,9 @@ async fn a_damaged_set_waits_for_all_members_and_loses_only_what_none_of_them_ha
         std::fs::write(path, log).unwrap();
         start_member(folder.path(), id, &addresses, &settings)
     };
-    let early = [1, 2].map(|id| restart_without(id, &["lost by two", "lost by all"]));
+    let early = [1, 2].map(|id| restart_with_damaged(id, &["lost by two", "lost by all"]));
     early[1].wait_for_output("does not answer");
-    let _late = restart_without(0, &["lost by all"]);
+    let _late = restart_with_damaged(0, &["lost by all"]);
     let producer = client.producer("P").build().await.unwrap();
     let sent = async || producer.send(Message::new("T", "later")).await.is_ok();
     WAIT.until_async("a new master", sent).await;
@@ -357,11 +364,17 @@ async fn without_a_role_a_master_waits_for_the_members_in_sync_and_succeeds_alon
         let mut wire = Wire::connect(&master.address).unwrap();
         wire.call(&send_request("T", "body", "")).code
     };
-    WAIT.until("a set of one takes messages", || send() == 0);
+    WAIT.until("a set of one takes messages", || {
+        send() == response::SUCCESS
+    });
     let mut slave = start(1);
     in_sync(&client, &addresses, 2).await;
     slave.kill();
-    assert_eq!(send(), 0, "it waits until the slave cannot be elected");
+    assert_eq!(
+        send(),
+        response::SUCCESS,
+        "it waits until the slave cannot be elected"
+    );
 
     slave = start(1);
     in_sync(&client, &addresses, 2).await;
@@ -370,5 +383,5 @@ async fn without_a_role_a_master_waits_for_the_members_in_sync_and_succeeds_alon
         server.stop(Duration::ZERO).await;
     }
     slave.kill();
-    assert_ne!(send(), 0);
+    assert_ne!(send(), response::SUCCESS);
 }

@@ -25,7 +25,7 @@ fn promote(slave: &Program) {
 #[ignore = "a soak; .ci/run runs it"]
 fn a_slave_has_what_was_acknowledged_as_copied_whoever_was_killed() {
     let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    // Two below is the port of VIP clients, one above that of slaves.
+    // A master listens for its slaves one port above its own.
     let port = ports::for_broker();
     let listen = format!("listenPort={port}");
     let address = format!("haMasterAddress=127.0.0.1:{}", port + 1);
@@ -45,22 +45,23 @@ fn a_slave_has_what_was_acknowledged_as_copied_whoever_was_killed() {
         let producers: Vec<_> = (0..2)
             .map(|p| {
                 let (address, heard) = (master.address.clone(), heard.clone());
-                let less = [response::SLAVE_NOT_AVAILABLE, response::FLUSH_SLAVE_TIMEOUT];
+                let not_copied = [response::SLAVE_NOT_AVAILABLE, response::FLUSH_SLAVE_TIMEOUT];
                 let name = format!("r{round}p{p}");
-                std::thread::spawn(move || produce(&address, &name, &less, &heard))
+                std::thread::spawn(move || produce(&address, &name, &not_copied, &heard))
             })
             .collect();
-        let pass = |count: usize| {
+        let wait_for_answers = |count: usize| {
             for _ in 0..count {
                 answers.recv_timeout(LONG).expect("an answer");
             }
         };
-        pass(400 + round * 61);
+        wait_for_answers(400 + round * 61);
         slave.kill();
-        pass(20);
+        wait_for_answers(20);
         slave = start_slave();
+        // An answer is `true` if a slave has the message.
         while !answers.recv_timeout(LONG).expect("an answer") {}
-        pass(400);
+        wait_for_answers(400);
         master.kill();
         for producer in producers {
             acknowledged.extend(producer.join().unwrap());
@@ -72,7 +73,7 @@ fn a_slave_has_what_was_acknowledged_as_copied_whoever_was_killed() {
         let (original, copy) = (log(here.path()), log(there.path()));
         original == copy && original.len() > 3 * 131_072
     });
-    // It copies the tables too, then the master is lost with its disk.
+    // Once the slave has the topic too, the master is lost with its disk.
     WAIT.until("the topic on the slave", || {
         let mut wire = Wire::connect(&slave.address).unwrap();
         wire.pull(0, 0).code != response::TOPIC_NOT_EXIST

@@ -116,7 +116,7 @@ impl Load {
         Self { sent, ends, tasks }
     }
 
-    /// Waits until so many more messages are on this broker and a slave of it.
+    /// Waits until this broker has taken 300 more messages, and a slave has copied them.
     pub(crate) fn goes_on(&self, broker: &Program) {
         let copied = || {
             let sent = self.sent.lock();
@@ -171,7 +171,7 @@ impl Heard {
         });
     }
 
-    /// Commits what was consumed.
+    /// Stops the consumer, which commits its offsets, and returns the bodies that it got.
     pub(crate) async fn end(self) -> Vec<String> {
         self.consumer.shutdown().await;
         std::mem::take(&mut *self.bodies.lock())

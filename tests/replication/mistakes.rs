@@ -13,6 +13,7 @@ use crate::broker_process::broker_command;
 
 const MASTER: &str = "brokerRole=SYNC_MASTER";
 const ELECTED: &str = "brokerRole=SYNC_MASTER enableControllerMode=true";
+const TEN_DAYS_IN_HOURS: i32 = 240;
 
 /// Starts a broker without waiting for it. `settings` are separated by blanks. Its wall clock is `hours` ahead.
 fn spawn(store: &Path, name_servers: &str, settings: &str, hours: i32) -> Program {
@@ -46,7 +47,7 @@ pub(crate) fn faketime() -> Option<String> {
 }
 
 /// Repeats a command of `mqadmin` until it prints all of `words`.
-fn admin(name_servers: &str, command: &str, words: &[&str]) {
+fn admin_until(name_servers: &str, command: &str, words: &[&str]) {
     WAIT.until(&format!("{words:?} from {command}"), || {
         let output = Command::new(env!("CARGO_BIN_EXE_mqadmin"))
             .args(command.split(' '))
@@ -60,7 +61,7 @@ fn admin(name_servers: &str, command: &str, words: &[&str]) {
 
 fn send(name_servers: &str, body: &str) {
     let command = format!("sendMessage -t T -p {body}");
-    admin(name_servers, &command, &["SEND_OK"]);
+    admin_until(name_servers, &command, &["SEND_OK"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -85,10 +86,10 @@ async fn a_broker_does_not_start_with_the_store_of_another_set() {
         assert!(log(store) == before, "the log has changed");
     }
 
-    // The message also says how a set is renamed.
+    // The refusal also says how to rename a set: by removing this file.
     std::fs::remove_file(stores[0].join("config/set.properties")).unwrap();
     let _renamed = spawn(&stores[0], &at, "brokerName=other", 0);
-    admin(&at, "consumeMessage -t T -c 9999", &["order-1"]);
+    admin_until(&at, "consumeMessage -t T -c 9999", &["order-1"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -106,19 +107,19 @@ async fn brokers_whose_clocks_are_apart_say_so_and_replace_each_other() {
     ahead.wait_for_output("s ahead of that of the name server");
     behind.wait_for_output("s behind that of the name server");
     behind.wait_for_output("synchronise the clocks");
-    admin(&at, "getSyncStateSet -b b0", &["#SyncStateSetNums\t2"]);
+    admin_until(&at, "getSyncStateSet -b b0", &["#SyncStateSetNums\t2"]);
     send(&at, "order-1");
 
     drop(ahead);
     behind.wait_for_output("this broker is master now");
     let ahead = start(0, 1);
-    admin(&at, "getSyncStateSet -b b0", &["#SyncStateSetNums\t2"]);
+    admin_until(&at, "getSyncStateSet -b b0", &["#SyncStateSetNums\t2"]);
     send(&at, "order-2");
 
     drop(behind);
     ahead.wait_for_output("this broker is master now");
     let _behind = start(1, -1);
-    admin(&at, "consumeMessage -t T -c 9999", &["order-1", "order-2"]);
+    admin_until(&at, "consumeMessage -t T -c 9999", &["order-1", "order-2"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -133,26 +134,26 @@ async fn a_new_master_whose_clock_is_ahead_lets_nothing_expire() {
         &folder.path().join("ahead"),
         &at,
         "brokerRole=SLAVE brokerId=1",
-        240,
+        TEN_DAYS_IN_HOURS,
     );
     send(&at, "order-1");
-    admin(
+    admin_until(
         &at,
         "updateTopic -b b0 -t T --patch -a +reserve.time=2",
         &["success"],
     );
-    admin(
+    admin_until(
         &at,
         &format!("electMaster -b {}", ahead.wait_until_ready()),
         &["is master"],
     );
     ahead.wait_for_output("expiry is suspended");
-    admin(
+    admin_until(
         &at,
         "clusterDiagnose --stuck 1",
         &["10 days ahead of the name servers"],
     );
-    admin(&at, "consumeMessage -t T -c 9999", &["order-1"]);
+    admin_until(&at, "consumeMessage -t T -c 9999", &["order-1"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -170,9 +171,9 @@ async fn a_stop_that_the_name_servers_confirm_counts_and_the_expiry_is_logged() 
             hours,
         )
     };
-    let mut earlier = start(-240);
+    let mut earlier = start(-TEN_DAYS_IN_HOURS);
     send(&at, "order-1");
-    admin(
+    admin_until(
         &at,
         "updateTopic -b b0 -t T --patch -a +reserve.time=2",
         &["success"],
@@ -191,7 +192,7 @@ async fn a_promoted_master_whose_clock_is_ahead_follows_the_next_one() {
     let stores = ["right", "ahead"].map(|name| folder.path().join(name));
     let elect = |broker: &mut Program| {
         let command = format!("electMaster -b {}", broker.wait_until_ready());
-        admin(&at, &command, &["is master"]);
+        admin_until(&at, &command, &["is master"]);
     };
     let mut right = spawn(&stores[0], &at, MASTER, 0);
     right.wait_for_output("boot success");
@@ -200,7 +201,7 @@ async fn a_promoted_master_whose_clock_is_ahead_follows_the_next_one() {
     let settings = format!("brokerRole=SLAVE brokerId=1 listenPort={port}");
     let mut ahead = spawn(&stores[1], &at, &settings, 1);
     send(&at, "order-1");
-    admin(&at, "clusterDiagnose", &["clocks apart", "NTP"]);
+    admin_until(&at, "clusterDiagnose", &["clocks apart", "NTP"]);
     elect(&mut ahead);
     send(&at, "order-2");
 
@@ -210,7 +211,7 @@ async fn a_promoted_master_whose_clock_is_ahead_follows_the_next_one() {
     ahead.wait_for_output("it becomes a slave");
     send(&at, "order-3");
     let all = ["order-1", "order-2", "order-3"];
-    admin(&at, "consumeMessage -t T -c 9999", &all);
+    admin_until(&at, "consumeMessage -t T -c 9999", &all);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -218,6 +219,7 @@ async fn a_master_whose_disk_is_over_its_limit_hands_over_and_can_be_removed() {
     let folder = tempfile::tempdir().unwrap();
     let disk = rustix::fs::statvfs(folder.path()).unwrap();
     let used = disk.f_blocks - disk.f_bfree;
+    // The first broker gets a limit of 10 %, which the real disk must exceed with a margin.
     if used * 100 < (used + disk.f_bavail) * 12 {
         return minimq_testkit::skip(
             "the disk is too empty for the lowest diskSpaceWarningLevelRatio",
@@ -246,13 +248,13 @@ async fn a_master_whose_disk_is_over_its_limit_hands_over_and_can_be_removed() {
         });
     }
     drop(full);
-    admin(
+    admin_until(
         &at,
         &format!("{remove} 0"),
         &["brokerId=0 is removed from b0"],
     );
     let json = ["\"notInSyncReplicas\": []"];
-    admin(&at, "getSyncStateSet -b b0 --output json", &json);
+    admin_until(&at, "getSyncStateSet -b b0 --output json", &json);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -269,5 +271,5 @@ async fn an_elected_async_master_and_another_file_size_are_named_at_once() {
         "a failover loses",
         "the slave has mappedFileSizeCommitLog=2097152",
     ];
-    admin(&at, "cluster health", &words);
+    admin_until(&at, "cluster health", &words);
 }

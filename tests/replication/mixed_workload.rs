@@ -1,5 +1,5 @@
 //! A client that does more than send: delayed, timed and transactional messages, recalls, retries, commits and changes
-//! of topics. It notes what was answered with 0.
+//! of topics. It notes which requests have succeeded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{TopicConfigWrapper, TopicRouteData};
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     CreateTopicRequest, EndTransactionRequest, PullMessageRequest, SendMessageRequest,
     TRANSACTION_COMMIT,
 };
 use minimq_protocol::message::split_records;
 use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::perm::{READ, WRITE};
 use minimq_protocol::refusal::RefusalKind;
 use minimq_remoting::{Client, ClientConfig};
 use tokio::task::JoinHandle;
@@ -28,10 +29,11 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// What brokers have acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct Promised {
-    /// Bodies that must reach the topic, and the retry topic.
+    /// Bodies that must reach the topic.
     messages: BTreeSet<String>,
+    /// Bodies that must reach the retry topic.
     retries: BTreeSet<String>,
-    /// Bodies that must not.
+    /// Bodies that must never be delivered.
     recalled: BTreeSet<String>,
     /// Whether each topic exists.
     topics: BTreeMap<String, bool>,
@@ -53,7 +55,7 @@ impl Caller {
         }
     }
 
-    /// The answer of the broker that the route names as master, if it is 0.
+    /// The answer of the broker that the route names as master, if it is a success.
     async fn call(&self, request: Command) -> Option<Command> {
         let route = Command::request(request::GET_ROUTEINFO_BY_TOPIC).with_ext("topic", "TBW102");
         let route = self
@@ -71,7 +73,7 @@ impl Caller {
             .call(&master, request, TIMEOUT)
             .await
             .ok()
-            .filter(|answer| answer.code == 0)
+            .filter(|answer| answer.code == response::SUCCESS)
     }
 
     /// Queue offset and place in the log.
@@ -177,6 +179,7 @@ impl Caller {
                 promised.retries.insert(body);
             }
         }
+        // Each topic is changed in three rounds. Every other topic is deleted in the last of them.
         let topic = format!("Made{}", number / 3);
         let (exists, change) = match number % 6 {
             2 => (
@@ -185,7 +188,8 @@ impl Caller {
             ),
             _ => (true, create_topic(&topic)),
         };
-        // A slave agrees to a deletion without making it.
+        // A slave answers a deletion with success and a refusal kind, and deletes nothing. After that, or after a
+        // failure, it is unknown whether the topic exists.
         let answer = self.call(change).await;
         match answer.filter(|answer| RefusalKind::of(answer).is_none()) {
             Some(_) => promised.topics.insert(topic, exists),
@@ -223,7 +227,7 @@ fn create_topic(topic: &str) -> Command {
         topic,
         read_queue_nums: 1,
         write_queue_nums: 1,
-        perm: 6,
+        perm: READ | WRITE,
         topic_filter_type: "SINGLE_TAG",
         ..CreateTopicRequest::default()
     };

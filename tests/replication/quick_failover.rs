@@ -109,6 +109,7 @@ fn a_restarted_master_forwards_sends_in_order_and_serves_pulls_before_a_heartbea
     }
 
     for serialize in [SerializeType::Json, SerializeType::Rocketmq] {
+        // The mark says that another slave has forwarded this send already.
         let mut from_slave = send("T", "no second hop").with_ext(FORWARDED, "");
         from_slave.serialize = serialize;
         assert_code(&wire.call(&from_slave), response::SERVICE_NOT_AVAILABLE);

@@ -15,11 +15,12 @@ use super::load::{Load, QUEUES, Sent};
 
 const TOPIC: &str = "T";
 
-/// By queue and offset.
+/// What the members have done. A message is identified by its queue and offset.
 #[derive(Default)]
 struct Events {
     /// For each message whose acknowledgement was answered, the number of that event.
     acknowledged: BTreeMap<(i32, i64), u64>,
+    /// How many acknowledgements have been answered. It serves as a logical clock.
     events: u64,
     /// Those that a member has tried to acknowledge.
     settled: Ledger<(i32, i64)>,
@@ -52,8 +53,8 @@ impl Receivers {
                 let mut ticks = tokio::time::interval(Duration::from_millis(20));
                 ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
                 loop {
-                    // An answer may have been under way during the acknowledgement, so only later requests count. Each
-                    // asks one broker.
+                    // A message has come again only if its acknowledgement was answered before this receive began. An
+                    // earlier receive may rightly have had it under way. Each receive asks only one broker.
                     let asked = ledger.lock().events;
                     let mut messages = receiver
                         .receive(32, Duration::ZERO)
@@ -71,7 +72,7 @@ impl Receivers {
                                 .map(|_| one),
                         );
                     }
-                    // This member forgets some, as if it had crashed.
+                    // Member 0 drops the first delivery of every fifth message, as if it had crashed.
                     messages.retain(|one| {
                         member > 0 || one.attempts() > 0 || one.queue_offset() % 5 > 0
                     });

@@ -201,6 +201,7 @@ async fn an_elected_cluster_works_with_tls_alone_and_survives_a_failover() {
             .await;
         consumer.shutdown().await;
     };
+    // The filter `sequence_id.wat` drops 11 and keeps 12.
     send(11).await;
     send(12).await;
 
@@ -241,6 +242,7 @@ async fn an_elected_cluster_works_with_tls_alone_and_survives_a_failover() {
         assert!(page(*port, "/metrics").contains("# TYPE"));
     }
 
+    // A broker also listens two ports below its own for VIP clients, and one above for slaves.
     let of_brokers = broker_ports
         .iter()
         .flat_map(|port| [port - 2, *port, port + 1]);
@@ -252,7 +254,8 @@ async fn an_elected_cluster_works_with_tls_alone_and_survives_a_failover() {
     .concat();
     let frame = Command::request(request::GET_BROKER_RUNTIME_INFO).to_frame();
     for port in of_brokers.chain(others) {
-        // The last is how a slave of RocketMQ asks for the log.
+        // No port may answer plain text with more than a TLS alert, whose version begins with 3. The eight zeros are
+        // how a slave of RocketMQ asks for the log.
         for request in [&frame[..], &get("/healthz"), &[0; 8]] {
             let answer = exchange(connect(port), request);
             assert!(

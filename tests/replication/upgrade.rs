@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use minimq_client::Client;
+use minimq_protocol::code::response;
 use minimq_protocol::message::split_records;
 use minimq_test_servers::name_server;
 use minimq_testkit::{Keys, Program};
@@ -178,7 +179,7 @@ async fn a_store_of_the_release_opens_after_a_kill_with_delayed_messages_waiting
             Wire::connect(&old.address)
                 .unwrap()
                 .call(&send_request("Later", body, "DELAY\u{1}1"));
-        assert_eq!(sent.code, 0);
+        assert_eq!(sent.code, response::SUCCESS);
     }
     old.kill();
     let _new = start(TODAY, &store, &address, &["messageDelayLevel=3s"]);
@@ -188,7 +189,8 @@ async fn a_store_of_the_release_opens_after_a_kill_with_delayed_messages_waiting
     assert_eq!(heard.end().await.len(), 2);
 }
 
-/// The release copies today's seals into the records that it delivers, where they do not match.
+/// Today's broker seals a record with a checksum in a property. The release copies that property into the record that
+/// it delivers, where the checksum does not match.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the broker of a release with a journal"]
 async fn nothing_is_damaged_or_cut_when_both_releases_take_turns_with_delayed_messages() {
@@ -198,7 +200,10 @@ async fn nothing_is_damaged_or_cut_when_both_releases_take_turns_with_delayed_me
     let mut new = start(TODAY, &store, &address, &["messageDelayLevel=3s"]);
     let mut wire = Wire::connect(&new.address).unwrap();
     for body in ["first", "second"] {
-        assert_eq!(wire.call(&send_request("T", body, "DELAY\u{1}1")).code, 0);
+        assert_eq!(
+            wire.call(&send_request("T", body, "DELAY\u{1}1")).code,
+            response::SUCCESS
+        );
     }
     new.kill();
     let delivered = |broker: &Program| {

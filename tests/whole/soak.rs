@@ -39,7 +39,7 @@ enum Leaves {
 struct Group {
     ledger: SharedLedger,
     stop: Arc<AtomicBool>,
-    /// Number of members so far.
+    /// How many members have left so far.
     lives: Arc<AtomicU64>,
     thread: JoinHandle<()>,
 }
@@ -181,6 +181,7 @@ async fn groups_get_every_message_although_consumers_crash_and_pause_and_broker_
     .await;
 
     let (length, begin) = (soak_or(20), Instant::now());
+    // The peak of the broker's memory in each half of the test.
     let mut most = [0; 2];
     while begin.elapsed() < length {
         let half = usize::from(begin.elapsed() > length / 2);
@@ -211,6 +212,7 @@ async fn groups_get_every_message_although_consumers_crash_and_pause_and_broker_
         most[0],
         most[1]
     );
+    // The crashing and the lagging group must have replaced their members.
     assert!(lives[1] > 1 && lives[2] > 1, "{lives:?}");
     assert!(
         most[1] <= most[0] + SLACK_KIB,

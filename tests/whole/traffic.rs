@@ -110,6 +110,7 @@ fn state_of(number: u64) -> TransactionState {
     }
 }
 
+/// Whether the filter `sequence_id.wat` keeps this number.
 fn passes(number: u64) -> bool {
     number > 10 && number.is_multiple_of(3)
 }

@@ -27,6 +27,7 @@ fn a_stalled_peer_slows_the_other_one_and_costs_little_memory() {
             expected.contains(&values(text, &metric, &[])[0])
         }));
     };
+    // First the broker does not read sends, then the client does not read answers.
     for command in [send(), Command::response_to(&pull(0), SUCCESS)] {
         let mut writer = Peer::connect(&proxy.address);
         writer.write(0, pull(0));
@@ -69,6 +70,7 @@ fn a_surplus_client_learns_the_limit_and_garbage_frees_its_connection() {
     let mut first = Peer::of(&lab);
     first.expect(route(), TOPIC_NOT_EXIST, "");
     Peer::of(&lab).expect(route(), SERVICE_NOT_AVAILABLE, "grpcMaxConnections");
+    // A frame of 8 bytes, whose JSON header of 4 bytes is no JSON.
     first.0.write_all(b"\0\0\0\x08\0\0\0\x04oops").unwrap();
     assert_eq!(first.answers_until_reset(), []);
     WAIT.until("room", || {

@@ -38,6 +38,7 @@ impl Peer {
         Self::connect(lab.cluster.proxy().unwrap())
     }
 
+    /// A client of the gateway whose requests all go to this server.
     fn selecting(lab: &Lab, server: &str) -> Self {
         let mut peer = Self::of(lab);
         peer.expect(select(server), SUCCESS, "");
@@ -68,6 +69,7 @@ impl Peer {
         self.read().unwrap()
     }
 
+    /// Sends a request, and asserts the code of the answer and that its remark has these words.
     #[track_caller]
     fn expect(&mut self, request: Command, code: i32, words: &str) -> Command {
         let asked = request.code;
@@ -117,7 +119,8 @@ impl FakeMaster {
         (lab, master, proxy)
     }
 
-    /// Answers the next introduction with this code. Skips the probes of proxies.
+    /// Waits until the gateway connects for a client, and answers its `INTRODUCE_CLIENT` with this code. Skips other
+    /// connections, which are the probes of proxies.
     fn accept(&self, code: i32) -> Peer {
         WAIT.until("an introduction", || {
             let mut peer = Peer::new(self.0.accept().ok()?.0);

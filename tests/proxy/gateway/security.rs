@@ -29,14 +29,18 @@ fn what_only_servers_send_passes_on_no_connection() {
         INTRODUCE_CLIENT,
         GET_TOPOLOGY,
     ];
-    let for_others =
+    let with_server_only_fields =
         ["sdkPeer", "clientAddress", "forwarded"].map(|field| send().with_ext(field, ""));
     for mut client in [
         Peer::of(&lab),
         Peer::selecting(&lab, lab.name_server()),
         Peer::selecting(&lab, lab.broker(0)),
     ] {
-        for request in codes.map(Command::request).iter().chain(&for_others) {
+        for request in codes
+            .map(Command::request)
+            .iter()
+            .chain(&with_server_only_fields)
+        {
             for encoding in [SerializeType::Json, SerializeType::Rocketmq] {
                 client.expect(
                     request.clone().with_serialize(encoding),
@@ -45,7 +49,12 @@ fn what_only_servers_send_passes_on_no_connection() {
                 );
             }
         }
-        client.expect(Command::request(31_999), REQUEST_CODE_NOT_SUPPORTED, "");
+        let unknown_code = 31_999;
+        client.expect(
+            Command::request(unknown_code),
+            REQUEST_CODE_NOT_SUPPORTED,
+            "",
+        );
         client.expect(select(lab.broker(0)), SYSTEM_ERROR, "first request");
     }
 
@@ -91,6 +100,7 @@ accounts:
     lab.topic("T", 1);
     let inner =
         TopicRouteData::from_json(&Peer::connect(lab.name_server()).call(route()).body).unwrap();
+    // A slave that forwards a send names its client. The white list admits that client, unless it came by a gateway.
     let from_slave = send().with_ext("clientAddress", "127.0.0.1");
     let for_gateway = from_slave.clone().with_ext("clientGateway", "127.0.0.1");
     let mut slave = Peer::connect(lab.broker(0));
@@ -127,6 +137,7 @@ accounts:
 
 #[test]
 fn only_a_trusted_gateway_is_believed_about_its_client() {
+    // The client is at 127.0.0.7 and the gateway at 127.0.0.1, so only the first row trusts the gateway.
     for (trusted, code_for_client_rule, born_host) in [
         ("127.0.0.1", SUCCESS, "127.0.0.7"),
         ("127.0.0.9", NO_PERMISSION, "127.0.0.1"),

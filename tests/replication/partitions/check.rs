@@ -60,7 +60,7 @@ fn two_masters(epochs: &[i64], acknowledged: &[Taken]) -> Vec<String> {
 fn out_of_order(mut seen: Vec<Taken>) -> Vec<String> {
     seen.sort_by_key(|taken| std::cmp::Reverse(taken.id.physical_offset));
     let mut breaches = Vec::new();
-    // Of those behind in the log, the one that was seen first.
+    // Of the messages that are later in the log than `taken`, the one that was answered earliest.
     let mut first: Option<Taken> = None;
     for taken in seen {
         if let Some(first) = first.filter(|first| first.answered < taken.sent) {

@@ -22,7 +22,7 @@ pub(super) struct Told {
     pub(super) consumed: Vec<Taken>,
 }
 
-/// Each number belongs to one client.
+/// Client N numbers its messages from N times this, so that no two clients send the same body.
 const NUMBERS: u32 = 1_000_000_000;
 
 fn consumed(message: &Delivery) -> Taken {
@@ -60,6 +60,7 @@ pub(super) async fn run(number: u32, name_servers: &str, file: &Path) {
     let consumer = consumer.await.unwrap();
     println!("client {number} sends and consumes");
 
+    // The test closes the standard input when the faults are over.
     let faults =
         tokio::task::spawn_blocking(|| std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
     faults.await.unwrap().unwrap();

@@ -93,11 +93,13 @@ impl Fault {
 /// direction only.
 fn any_cuts(random: &mut Random) -> Cuts {
     let alone = random.below(HOSTS);
+    // Sides 0 and 1 are cut off from each other. A host of side 2 reaches both.
     let mut sides = [1; HOSTS];
     match random.below(2) {
         0 => sides[alone] = 0,
         _ => sides = sides.map(|_| random.below(3)),
     }
+    // Whether packets are lost from side 0 to side 1, and from side 1 to side 0.
     let directions = *random.one_of(&[[true, true], [true, true], [true, false], [false, true]]);
     if !(sides.contains(&0) && sides.contains(&1)) {
         return any_cuts(random);

@@ -22,7 +22,7 @@ use minimq_testkit::Keys;
 use crate::replication::load::now;
 use crate::replication::{WAIT, log};
 
-/// Hosts: first the name servers, then the brokers, then the clients.
+// Hosts are numbered: name servers below `NAME_SERVERS`, then brokers below `SERVERS`, then clients below `HOSTS`.
 const NAME_SERVERS: usize = 3;
 const SERVERS: usize = 6;
 const HOSTS: usize = 8;
@@ -133,7 +133,8 @@ fn with_faults(seed: u64) {
     let addresses = (0..NAME_SERVERS).map(|id| format!("{}:9876", address(id)));
     let addresses = addresses.collect::<Vec<_>>().join(";");
     let mut nodes = name_servers(&network, &folder);
-    nodes.extend(brokers(&network, &folder, &addresses, 1 + seed % 2));
+    let min_in_sync = 1 + seed % 2;
+    nodes.extend(brokers(&network, &folder, &addresses, min_in_sync));
     let files = (SERVERS..HOSTS).map(|host| folder.join(format!("client{host}")));
     let files: Vec<PathBuf> = files.collect();
     let start = |(host, file): (usize, &PathBuf)| start_client(&network, host, &addresses, file);

@@ -1,6 +1,6 @@
-//! Hosts in network namespaces of their own, joined by a bridge. Every host has fixed neighbours: so what one sends to
-//! another is dropped when it gets a wrong hardware address for it. That needs no firewall in the kernel, and works in
-//! one direction too.
+//! Hosts in network namespaces of their own, joined by a bridge. To drop what one host sends to another, the sender's
+//! neighbour table gets a wrong hardware address for the receiver. That needs no firewall in the kernel, and can cut
+//! one direction alone.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 pub(super) type Cuts = BTreeSet<(usize, usize)>;
 
 pub(super) struct Network {
-    /// Each keeps the namespace of a host, and ends with its input.
+    /// One idle process for each host, which keeps its namespace alive until its standard input is closed.
     holders: Vec<Child>,
     cuts: Cuts,
 }
@@ -74,6 +74,7 @@ impl Network {
             at_host(&format!("link set eth0 address {} up", hardware(host)));
             at_host(&format!("address add {}/24 dev eth0", address(host)));
         }
+        // `cut` writes only what changes. Going from all ways cut to none therefore fills every neighbour table.
         let all = (0..hosts).flat_map(|from| (0..hosts).map(move |to| (from, to)));
         network.cuts = all.filter(|(from, to)| from != to).collect();
         network.cut(Cuts::new());

@@ -26,7 +26,7 @@ impl Node {
         Self { program, folder }
     }
 
-    /// Fails if it has ended by itself, or a part of it has.
+    /// Asserts that the process still runs, and that none of its threads has panicked.
     pub(super) fn check(&mut self) {
         let name = self.folder.display();
         assert!(self.program.is_running(), "{name} has ended by itself");
