@@ -74,7 +74,7 @@ async fn drain(broker: &Harness, group: &str, ledger: &Mutex<GroupLedgers>) {
                     ..Pull::new("T", queue, offset)
                 })
                 .await;
-            note(&mut ledger.lock(), group, queue, &pulled);
+            record_deliveries(&mut ledger.lock(), group, queue, &pulled);
             if pulled.code == response::PULL_NOT_FOUND {
                 break;
             }
@@ -84,7 +84,7 @@ async fn drain(broker: &Harness, group: &str, ledger: &Mutex<GroupLedgers>) {
     }
 }
 
-fn note(ledger: &mut GroupLedgers, group: &str, queue: i32, pulled: &Pulled) {
+fn record_deliveries(ledger: &mut GroupLedgers, group: &str, queue: i32, pulled: &Pulled) {
     for (message, body) in pulled.messages.iter().zip(pulled.bodies()) {
         assert!(message.body_crc_holds());
         let queue = ("T".to_owned(), queue);
@@ -92,7 +92,7 @@ fn note(ledger: &mut GroupLedgers, group: &str, queue: i32, pulled: &Pulled) {
     }
 }
 
-fn no_faults(ledger: &Mutex<GroupLedgers>, groups: &[&str]) {
+fn assert_no_faults(ledger: &Mutex<GroupLedgers>, groups: &[&str]) {
     let faults = ledger.lock().faults(groups);
     assert!(
         faults.is_empty(),
@@ -102,6 +102,7 @@ fn no_faults(ledger: &Mutex<GroupLedgers>, groups: &[&str]) {
     );
 }
 
+/// Creates T, and waits until each producer has sent `count` messages of `len` bytes.
 async fn produce_with(
     broker: &Harness,
     producers: usize,
@@ -144,7 +145,7 @@ async fn synchronous_flush_answers_every_send_of_many_producers() {
     assert_eq!(log.flushed_offset(), log.max_offset());
     until_all_readable(&broker).await;
     drain(&broker, "G", &ledger).await;
-    no_faults(&ledger, &["G"]);
+    assert_no_faults(&ledger, &["G"]);
 }
 
 /// Files of 256 KiB, so that the log begins a new one every 60 messages.
@@ -157,7 +158,7 @@ async fn no_message_is_lost_at_the_end_of_a_log_file() {
         drain(&broker, "G", &ledger).await;
         broker = broker.restart().await;
         drain(&broker, "H", &ledger).await;
-        no_faults(&ledger, &["G", "H"]);
+        assert_no_faults(&ledger, &["G", "H"]);
         let folder = &broker.broker.config.get().store.store_path_commit_log;
         assert!(std::fs::read_dir(folder).unwrap().count() >= 9);
     }
@@ -189,7 +190,7 @@ async fn consume(
                 ..Pull::new("T", queue, offset)
             };
             let pulled = wire.pull(&pull).await;
-            note(&mut ledger.lock(), group, queue, &pulled);
+            record_deliveries(&mut ledger.lock(), group, queue, &pulled);
             match pulled.code {
                 response::SUCCESS => offset = pulled.next,
                 response::PULL_NOT_FOUND if done.load(Ordering::SeqCst) => return,
@@ -252,6 +253,6 @@ async fn consumers_that_crash_and_restart_miss_no_message() {
     drain(&broker, "Lagging", &ledger).await;
     broker = broker.restart().await;
     drain(&broker, "AfterRestart", &ledger).await;
-    no_faults(&ledger, &["Steady", "Crashing", "Lagging", "AfterRestart"]);
+    assert_no_faults(&ledger, &["Steady", "Crashing", "Lagging", "AfterRestart"]);
     println!("{} messages", ledger.lock().count());
 }

@@ -7,6 +7,8 @@ use minimq_remoting::{Client, ClientConfig};
 
 use super::support::{Harness, TIMEOUT, send_request_with};
 
+/// A batch of two messages, each with its own id and tag. The header field `field` marks it as a batch with the value
+/// `flag`, and `shared` are the properties of the whole batch.
 fn batch(code: i32, (field, flag): (&str, &str), shared: &[(&str, &str)]) -> Command {
     let mut body = Vec::new();
     for n in 0..2 {
@@ -23,7 +25,7 @@ fn batch(code: i32, (field, flag): (&str, &str), shared: &[(&str, &str)]) -> Com
     command.with_ext(field, flag)
 }
 
-/// These properties of each message from an offset on.
+/// For each message from `offset` on, the values of the properties `names`, joined by spaces.
 async fn stored(broker: &Harness, offset: i64, names: &[&str]) -> Vec<String> {
     broker.broker.settle().await;
     let messages = broker.messages("T", offset).await;

@@ -35,13 +35,14 @@ use super::limits::create;
 use super::support::{Harness, TIMEOUT, WITH_METRICS, new_client, send_request};
 use super::timers::Time;
 
-/// Answers requests about the catalog, and passes the others to a plain name server.
+/// A broker's name server. It answers requests about the catalog itself, and passes the others to the plain name server
+/// at `routes`. While it is cut, it refuses to read or change the catalog, as if there were no leader.
 #[derive(Clone)]
 struct Way {
     catalogs: Arc<Mutex<Arc<LocalCatalogs>>>,
     is_cut: Arc<AtomicBool>,
-    /// It is cut only for reads of the whole catalog.
-    is_narrow: Arc<AtomicBool>,
+    /// Cuts it only for reads of the whole catalog.
+    refuses_whole_reads: Arc<AtomicBool>,
     client: Client,
     routes: String,
 }
@@ -57,11 +58,11 @@ impl Way {
             Refusal::new(Reason::NoLeader, "the test has cut the way").to_answer(request);
         let reads_whole = request.code == request::READ_CATALOG
             && Read::from_json(&request.body).is_ok_and(|read| read.known.is_none());
-        if is_cut() || reads_whole && self.is_narrow.load(Ordering::SeqCst) {
+        if is_cut() || reads_whole && self.refuses_whole_reads.load(Ordering::SeqCst) {
             return no_leader;
         }
         let answer = catalogs.answer(request).await;
-        // A name server that is replaced ends its polls.
+        // A poll fails if the way was cut, or the catalogs were replaced, while it waited.
         if is_cut()
             || request.code == request::READ_CATALOG
                 && !Arc::ptr_eq(&catalogs, &self.catalogs.lock().unwrap())
@@ -128,7 +129,7 @@ impl Site {
         let way = Way {
             catalogs: Arc::default(),
             is_cut: Arc::default(),
-            is_narrow: Arc::default(),
+            refuses_whole_reads: Arc::default(),
             client: new_client().0,
             routes: routes.local_addr().to_string(),
         };
@@ -165,7 +166,7 @@ impl Site {
     async fn start(&mut self, set: &str, settings: &[&str]) -> (Harness, Way) {
         let way = Way {
             is_cut: Arc::default(),
-            is_narrow: Arc::default(),
+            refuses_whole_reads: Arc::default(),
             client: new_client().0,
             ..self.way.clone()
         };
@@ -204,7 +205,8 @@ impl Site {
         Some(self.content().await.entries.remove(key)?.value.0)
     }
 
-    /// Sets entries without a broker's checks.
+    /// Sets entries without a broker's checks. In a topic's entry, `"sets":{"1,1,6":"a"}` gives set `a` one read queue,
+    /// one write queue and the permission 6.
     async fn write(&self, entries: &[(&str, &str)]) {
         let values = entries
             .iter()
@@ -218,7 +220,7 @@ impl Site {
         }
     }
 
-    async fn applied(&self, broker: &Harness) {
+    async fn until_applied(&self, broker: &Harness) {
         until_async("the catalog's revision", async || {
             let status = self.catalog.status(&StatusQuery::default()).await.unwrap();
             let report = report(broker).await;
@@ -263,7 +265,7 @@ impl Site {
         .await;
     }
 
-    fn pass(&self, seconds: u64) {
+    fn pass_seconds(&self, seconds: u64) {
         self.time.manual.advance(Duration::from_secs(seconds));
     }
 }
@@ -283,7 +285,7 @@ fn alter(topic: &str, attributes: &str) -> Command {
     create(topic).with_ext("attributes", attributes)
 }
 
-fn mark(topic: &str) -> Command {
+fn delete_with_tombstone(topic: &str) -> Command {
     delete_topic(topic).with_ext(TOMBSTONE_FIELD, "true")
 }
 
@@ -326,7 +328,7 @@ async fn until_health_says(broker: &Harness, words: &str) {
     .await;
 }
 
-async fn refused(broker: &Harness, request: Command, words: &str) {
+async fn assert_refused(broker: &Harness, request: Command, words: &str) {
     let answer = broker.call(request).await;
     assert!(
         answer.code != 0 && answer.remark().contains(words),

@@ -17,6 +17,7 @@ async fn the_clock_stamps_messages_and_decides_when_they_are_due() {
     ok(&wire
         .send(&Send::new("T", 0, b"later").with("DELAY\u{1}1"))
         .await);
+    // The steps add up to the delay of two hours.
     for (ms, count) in [(7_199_999, 0), (1, 1)] {
         time.advance(Duration::from_millis(ms));
         broker.settle().await;

@@ -54,17 +54,17 @@ async fn members_are_notified_when_others_join_or_leave() {
     let topics = [("G1", "*")];
     ok(&a.heartbeat("a", &subscribed(&topics)).await);
     ok(&b.heartbeat("b", &subscribed(&topics)).await);
-    assert_eq!(notice(&mut a).await.as_deref(), Some("CG1"));
+    assert_eq!(next_notice(&mut a).await.as_deref(), Some("CG1"));
     drop(b);
     until_async("the member that left is gone", async || {
         broker.broker.clients.members_of("CG1").len() == 1
     })
     .await;
-    assert_eq!(notice(&mut a).await.as_deref(), Some("CG1"));
+    assert_eq!(next_notice(&mut a).await.as_deref(), Some("CG1"));
 }
 
 /// The group of the next notice that members have changed.
-async fn notice(wire: &mut Wire) -> Option<String> {
+async fn next_notice(wire: &mut Wire) -> Option<String> {
     loop {
         let command = wire.next().await.expect("a notice");
         if command.code == request::NOTIFY_CONSUMER_IDS_CHANGED && !command.is_response() {
@@ -81,19 +81,21 @@ async fn members_are_notified_when_another_expires() {
     let (mut frozen, mut alive) = (broker.connect().await, broker.connect().await);
     let consumer = subscribed(&[("G1", "*")]);
     ok(&frozen.heartbeat("frozen", &consumer).await);
-    notice(&mut frozen).await;
+    next_notice(&mut frozen).await;
     time.advance(Duration::from_secs(100));
     ok(&alive.heartbeat("alive", &consumer).await);
-    // Both members get the notice of the second one at the same time, and its answer to this request follows.
-    notice(&mut frozen).await;
+    // The notice that `alive` has joined goes to both members at once. So once `frozen` has it, the next call of
+    // `alive` reads past its own copy.
+    next_notice(&mut frozen).await;
     alive.consumers("CG1").await;
+    // A member expires 120 s after its last heartbeat.
     time.advance(Duration::from_secs(30));
     let_pass(Duration::from_secs(10)).await;
-    assert_eq!(notice(&mut alive).await.as_deref(), Some("CG1"));
+    assert_eq!(next_notice(&mut alive).await.as_deref(), Some("CG1"));
     assert_eq!(broker.broker.clients.members_of("CG1").len(), 1);
 }
 
-fn queues(code: i32, client: &str, group: &str) -> Command {
+fn request_for_two_queues(code: i32, client: &str, group: &str) -> Command {
     let queues: Vec<_> = (0..2)
         .map(|id| serde_json::json!({"brokerName": "b0", "queueId": id, "topic": "O"}))
         .collect();
@@ -101,9 +103,14 @@ fn queues(code: i32, client: &str, group: &str) -> Command {
     Command::request(code).with_body(body.to_string())
 }
 
+/// Asks for the locks of both queues, and returns how many the client gets.
 async fn locked(wire: &mut Wire, client: &str, group: &str) -> usize {
     let answer = wire
-        .call(&queues(request::LOCK_BATCH_MQ, client, group))
+        .call(&request_for_two_queues(
+            request::LOCK_BATCH_MQ,
+            client,
+            group,
+        ))
         .await;
     ok(&answer);
     let body: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();
@@ -118,12 +125,12 @@ async fn a_queue_lock_has_one_owner_in_each_group() {
     assert_eq!(locked(&mut wire, "c2", "G").await, 0);
     assert_eq!(locked(&mut wire, "c2", "Other").await, 2);
     ok(&wire
-        .call(&queues(request::UNLOCK_BATCH_MQ, "c2", "G"))
+        .call(&request_for_two_queues(request::UNLOCK_BATCH_MQ, "c2", "G"))
         .await);
     assert_eq!(locked(&mut wire, "c2", "G").await, 0);
     assert_eq!(locked(&mut wire, "c1", "G").await, 2);
     ok(&wire
-        .call(&queues(request::UNLOCK_BATCH_MQ, "c1", "G"))
+        .call(&request_for_two_queues(request::UNLOCK_BATCH_MQ, "c1", "G"))
         .await);
     assert_eq!(locked(&mut wire, "c2", "G").await, 2);
     for code in [request::LOCK_BATCH_MQ, request::UNLOCK_BATCH_MQ] {
@@ -140,17 +147,17 @@ async fn lock_and_unlock_requests_of_a_connection_keep_their_order() {
     let mut next = broker.connect().await;
     for round in 0..200 {
         let lock = owner
-            .write(&queues(request::LOCK_BATCH_MQ, "c1", "G"))
+            .write(&request_for_two_queues(request::LOCK_BATCH_MQ, "c1", "G"))
             .await;
         let unlock = owner
-            .write(&queues(request::UNLOCK_BATCH_MQ, "c1", "G"))
+            .write(&request_for_two_queues(request::UNLOCK_BATCH_MQ, "c1", "G"))
             .await;
         ok(&owner.answer(lock).await);
         ok(&owner.answer(unlock).await);
         assert_eq!(broker.broker.locks.snapshot(), [], "round {round}");
         assert_eq!(locked(&mut next, "c2", "G").await, 2, "round {round}");
         ok(&next
-            .call(&queues(request::UNLOCK_BATCH_MQ, "c2", "G"))
+            .call(&request_for_two_queues(request::UNLOCK_BATCH_MQ, "c2", "G"))
             .await);
     }
 }

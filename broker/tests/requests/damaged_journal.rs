@@ -18,7 +18,11 @@ use super::timers::fill;
 
 /// The distance of a byte of the topic from the end of a journal record.
 const IN_TOPIC: i64 = SEAL_LEN as i64 + 5;
+/// The distances of a byte of the size, and of a byte of the body, from the start of a record.
+const IN_SIZE: i64 = 3;
+const IN_BODY: i64 = 120;
 
+/// Changes the first log file of the store that has the folder `config`.
 fn change_log(config: &Path, change: impl FnOnce(&mut [u8])) {
     let path = config
         .with_file_name("commitlog")
@@ -40,12 +44,12 @@ async fn with_topic(master: &Harness) -> Range<i64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn master_and_slave_copy_a_record_with_a_damaged_size_from_each_other() {
-    copy_a_damaged_record(Byte::FromStart(3)).await;
+    copy_a_damaged_record(Byte::FromStart(IN_SIZE)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn master_and_slave_copy_a_record_with_a_damaged_body_from_each_other() {
-    copy_a_damaged_record(Byte::FromStart(120)).await;
+    copy_a_damaged_record(Byte::FromStart(IN_BODY)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -92,7 +96,7 @@ async fn a_running_master_replaces_a_record_that_nobody_has_by_a_snapshot() {
     let record = with_topic(&master).await;
     master.create_topic("Later", 1).await;
     let master = master.restart().await;
-    overwrite(master.folder.path(), record.start + 120, b"?");
+    overwrite(master.folder.path(), record.start + IN_BODY, b"?");
     until_async("the scrub's finding", async || damaged_parts(&master) == 1).await;
     master.broker.settle().await;
     let master = master.restart().await;
@@ -149,7 +153,11 @@ async fn a_slave_without_a_sound_peer_serves_nothing_and_cannot_be_promoted_unti
     has_all(&slave, &master).await;
     let store_of_master = master.copy_of_store();
     master.stop().await;
-    let damage = |config: &Path| change_log(config, |log| log[record.start as usize + 120] ^= 1);
+    let damage = |config: &Path| {
+        change_log(config, |log| {
+            log[record.start as usize + IN_BODY as usize] ^= 1
+        })
+    };
     let slave = slave.restart_after(damage).await.restart().await;
 
     let named = format!("record at offset {} is damaged", record.start);
@@ -189,6 +197,7 @@ async fn a_broker_without_replicas_ends_its_log_at_the_first_page_that_a_power_c
     broker.broker.store.flush_queues().unwrap();
     let folder = broker.copy_of_store();
     broker.stop().await;
+    // With the earlier checkpoint, the records since then do not count as flushed.
     std::fs::write(folder.path().join("store/checkpoint"), checkpoint).unwrap();
     change_log(&folder.path().join("store/config"), |log| {
         log[record.start as usize..(record.end as usize).next_multiple_of(4096)].fill(0)
@@ -212,11 +221,11 @@ async fn a_slave_copies_the_messages_again_that_a_power_cut_took_from_the_middle
     let checkpoint = std::fs::read(slave.folder.path().join("store/checkpoint")).unwrap();
     master.send("T", &[], "in the hole").await;
     let hole = newest(&master, "T").await;
-    // More than a slave compares when it connects.
+    // A slave compares the end of its log with its master's when it connects. This puts the hole before that part.
     fill(&master).await;
     has_all(&slave, &master).await;
     let log_store = slave.broker.store.log_store();
-    // A start notes this when the machine has another boot id.
+    // A start clears `intact` like this after a power cut, which it recognises by a new boot id.
     log_store.update_epochs(|own| own.intact = false).unwrap();
     let folder = slave.copy_of_store();
     slave.stop().await;

@@ -29,7 +29,7 @@ const FILE_SIZE: i64 = 65_536;
 const ALL: [&str; 3] = ["first", "second", "third"];
 const SKIP: &str = "skipDamagedRecords=true";
 const NEW_SLAVE: [&str; 2] = ["brokerRole=SLAVE", "brokerId=2"];
-/// Positions in a record.
+/// For each of these fields of a record, the distance of one of its bytes from the record's start.
 const SIZE: i64 = 2;
 const MAGIC: i64 = 5;
 const QUEUE_OFFSET: i64 = 26;
@@ -42,7 +42,7 @@ struct Set {
     /// Where each message is in the log.
     places: Vec<Range<i64>>,
     time: Time,
-    /// The setting for both brokers.
+    /// The setting `namesrvAddr` of both brokers.
     name_server: String,
     _cluster: LocalCluster,
 }
@@ -95,6 +95,7 @@ fn log_file(folder: &Path, at: i64) -> PathBuf {
     folder.join(format!("store/commitlog/{:020}", at - at % FILE_SIZE))
 }
 
+/// Writes `bytes` at the log offset `at`.
 pub(super) fn overwrite(folder: &Path, at: i64, bytes: &[u8]) {
     let file = std::fs::File::options()
         .write(true)
@@ -135,18 +136,19 @@ async fn consume(broker: &Harness) -> Vec<String> {
     bodies
 }
 
-/// What the metrics count, and `mqadmin damagedRecords` lists.
+/// The number of damaged parts of the log, which the metrics count and `mqadmin damagedRecords` lists.
 pub(super) fn damaged_parts(broker: &Harness) -> usize {
     broker.broker.store.log_store().damage().ranges().len()
 }
 
+/// Waits until the broker asks for a restart, and restarts it.
 pub(super) async fn until_restarted(broker: Harness) -> Harness {
     let wants_restart = broker.broker.start_again.cancelled();
     tokio::time::timeout(TIMEOUT, wants_restart).await.unwrap();
     broker.restart().await
 }
 
-/// A slave removes what follows the common point of both logs.
+/// Asserts that the epochs of both logs agree up to `up_to`. A slave removes what follows their common point.
 #[track_caller]
 fn assert_slave_keeps(slave: &Harness, master: &Harness, up_to: i64) {
     let epochs = |broker: &Harness| broker.broker.store.log_store().epochs().unwrap().epochs;
@@ -264,6 +266,7 @@ async fn an_incomplete_write_is_not_replaced_by_the_record_of_a_later_master() {
     let set = Set::start().await;
     let folder = killed(set.master).await;
     let at = end(&set.slave);
+    // An incomplete write: the size of a record, and nothing of the rest.
     overwrite(folder.path(), at, &1_000_i32.to_be_bytes());
     assert_eq!(elect(&set.slave, true).await.code, 0);
     set.slave.send("T", &[], "fourth").await;
@@ -396,6 +399,7 @@ async fn a_master_copies_lost_files_from_its_slave() {
         }
     };
     let master = set.master.restart_after(lose_files).await;
+    // `aged` has sent 32 messages to this topic.
     for offset in 0..32 {
         let messages = master.messages("Other", offset).await;
         assert_eq!(messages[0].queue_offset(), offset);
@@ -490,7 +494,7 @@ async fn a_slave_keeps_its_copy_of_a_message_that_its_master_has_given_up() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_slave_serves_nothing_and_cannot_be_promoted_until_it_is_repaired() {
     let set = Set::start().await;
-    // More than a slave compares when it connects.
+    // A slave compares the end of its log with its master's when it connects. This puts the damage before that part.
     fill(&set.master).await;
     has_all(&set.slave, &set.master).await;
     let folder = killed(set.master).await;
@@ -712,7 +716,7 @@ async fn a_damaged_message_of_a_lone_broker_counts_as_lost_for_its_reader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_slave_copies_a_hole_as_it_is_and_can_take_over() {
-    // The wrong size promises more bytes than the log has.
+    // Zeros from the start of the record, a size that promises more bytes than the log has, and a wrong queue offset.
     for (byte, bytes) in [(0, &[0; 100][..]), (1, b"?"), (QUEUE_OFFSET, b"?")] {
         let cluster = LocalCluster::start(1);
         let name_server = format!("namesrvAddr={}", cluster.name_servers()[0]);

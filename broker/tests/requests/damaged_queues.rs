@@ -16,6 +16,10 @@ use super::timers::Time;
 /// readers.
 pub(super) const SHORT_FILES: &str = "mappedFileSizeConsumeQueue=20";
 
+/// The positions of bytes in a queue entry, whose numbers are big-endian.
+const LOW_BYTE_OF_SIZE: usize = 11;
+const LOW_BYTE_OF_TAGS_CODE: usize = 19;
+
 /// Restarts a broker with a change to the first entry of a topic's queue 0.
 pub(super) async fn with_damaged_entry(
     broker: Harness,
@@ -35,6 +39,7 @@ pub(super) async fn with_damaged_entry(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_entry_neither_hastens_nor_strands_a_waiting_message() {
+    // Bytes 12 to 19 of the entry of a waiting message are its due time. These change its high bytes.
     let too_early: fn(&mut [u8]) = |entry| entry[14] = 0;
     let too_late: fn(&mut [u8]) = |entry| entry[13] = 1;
     let zeroed: fn(&mut [u8]) = |entry| entry.fill(0);
@@ -66,7 +71,8 @@ async fn a_damaged_entry_of_the_journal_loses_no_change() {
     for topic in ["A", "B", "C", "D", "T"] {
         broker.create_topic(topic, 1).await;
     }
-    let broker = with_damaged_entry(broker, JOURNAL_TOPIC, |entry| entry[11] ^= 1).await;
+    let broker =
+        with_damaged_entry(broker, JOURNAL_TOPIC, |entry| entry[LOW_BYTE_OF_SIZE] ^= 1).await;
     assert!(broker.broker.topics.get("A").is_some());
     broker.create_topic("Later", 1).await;
     broker.stop().await;
@@ -99,7 +105,7 @@ async fn a_repeat_is_recognised_although_the_entry_of_the_first_copy_is_damaged(
     for key in ["first", "b", "c", "d", "e"] {
         broker.send("T", &[("UNIQ_KEY", key)], "order").await;
     }
-    let changes: [fn(&mut [u8]); 2] = [|entry| entry.fill(0), |entry| entry[11] -= 1];
+    let changes: [fn(&mut [u8]); 2] = [|entry| entry.fill(0), |entry| entry[LOW_BYTE_OF_SIZE] -= 1];
     for change in changes {
         broker = with_damaged_entry(broker, "T", change).await;
         let repeat = until_async("the window", async || {
@@ -117,7 +123,7 @@ async fn the_scrub_can_be_switched_on_and_tells_what_it_finds() {
     let broker =
         Harness::start(&[WITH_METRICS, &[SHORT_FILES, "scrubBytesPerSecond=0"]].concat()).await;
     broker.send("T", &[("TAGS", "paid")], "order").await;
-    let broker = with_damaged_entry(broker, "T", |entry| entry[19] ^= 1).await;
+    let broker = with_damaged_entry(broker, "T", |entry| entry[LOW_BYTE_OF_TAGS_CODE] ^= 1).await;
     assert!(broker.pull("T", 0, ("TAG", "paid")).await.body.is_empty());
     done(
         &broker,

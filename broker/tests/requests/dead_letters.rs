@@ -13,7 +13,7 @@ use super::support::{Harness, send_request};
 
 const DEAD: &str = "%DLQ%G";
 
-async fn bury(broker: &Harness, count: usize) {
+async fn add_letters(broker: &Harness, count: usize) {
     broker.create_topic(DEAD, 1).await;
     for n in 0..count {
         broker.send(DEAD, &[], &n.to_string()).await;
@@ -21,14 +21,15 @@ async fn bury(broker: &Harness, count: usize) {
     broker.broker.settle().await;
 }
 
-async fn open(broker: &Harness) -> String {
+/// The ranges of the offsets of the letters that are not handled.
+async fn open_letters(broker: &Harness) -> String {
     let request = Command::request(request::GET_DEAD_LETTERS).with_ext("group", "G");
     let answer = broker.call(request).await;
     assert_eq!(answer.code, 0, "{}", answer.remark());
     String::from_utf8(answer.body.to_vec()).unwrap()
 }
 
-/// How many were handled, or why none was.
+/// Replays or discards letters. Returns how many were handled, or why none was.
 async fn handle(broker: &Harness, offsets: &str, replay: bool) -> Result<i64, String> {
     let request = Command::request(request::HANDLE_DEAD_LETTERS)
         .with_ext("group", "G")
@@ -44,20 +45,20 @@ async fn handle(broker: &Harness, offsets: &str, replay: bool) -> Result<i64, St
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_letter_is_handled_once_and_stays_so_after_a_restart() {
     let broker = Harness::start(&[]).await;
-    assert_eq!(open(&broker).await, "");
-    bury(&broker, 10).await;
+    assert_eq!(open_letters(&broker).await, "");
+    add_letters(&broker, 10).await;
     assert_eq!(handle(&broker, "2..4,7..8", false).await, Ok(3));
     assert_eq!(handle(&broker, "3..5", true).await, Ok(1));
     assert_eq!(handle(&broker, "9..99", false).await, Ok(1));
     let broker = broker.restart().await;
-    bury(&broker, 1).await;
-    assert_eq!(open(&broker).await, "0..2,5..7,8..9,10..11");
+    add_letters(&broker, 1).await;
+    assert_eq!(open_letters(&broker).await, "0..2,5..7,8..9,10..11");
     assert!(broker.broker.offsets.groups_of(DEAD).is_empty());
 
     let delete = Command::request(request::DELETE_TOPIC_IN_BROKER).with_ext("topic", DEAD);
     assert_eq!(broker.call(delete).await.code, 0);
-    bury(&broker, 10).await;
-    assert_eq!(open(&broker).await, "0..10");
+    add_letters(&broker, 10).await;
+    assert_eq!(open_letters(&broker).await, "0..10");
     broker.stop().await;
 }
 
@@ -77,8 +78,9 @@ async fn a_replayed_letter_has_all_its_attempts_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn letters_may_be_handled_in_any_order() {
     let broker = Harness::start(&[]).await;
-    bury(&broker, 101).await;
+    add_letters(&broker, 101).await;
     let mut left = BTreeSet::from_iter(0..101);
+    // 101 is prime, so this visits each offset once, in a scattered order.
     for start in (1..=101).map(|n| n * 37 % 101) {
         let range = start..start + 1 + start % 3;
         let count = range.clone().filter(|one| left.remove(one)).count() as i64;
@@ -86,7 +88,7 @@ async fn letters_may_be_handled_in_any_order() {
             handle(&broker, &format!("{range:?}"), false).await,
             Ok(count)
         );
-        let open = ranges_of(&open(&broker).await).unwrap();
+        let open = ranges_of(&open_letters(&broker).await).unwrap();
         assert_eq!(BTreeSet::from_iter(open.into_iter().flatten()), left);
     }
     broker.stop().await;
@@ -95,12 +97,12 @@ async fn letters_may_be_handled_in_any_order() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crash_that_loses_the_copies_leaves_their_letters_open() {
     let broker = Harness::start(&[FILES]).await;
-    bury(&broker, 4).await;
+    add_letters(&broker, 4).await;
     assert_eq!(handle(&broker, "0..1", true).await, Ok(1));
     let end = broker.broker.store.log().max_offset().get();
     assert_eq!(handle(&broker, "1..4", true).await, Ok(3));
     let broker = broker.cut_at(end, &[FILES]).await;
-    assert_eq!(open(&broker).await, "1..4");
+    assert_eq!(open_letters(&broker).await, "1..4");
     broker.stop().await;
 }
 
@@ -108,7 +110,7 @@ async fn a_crash_that_loses_the_copies_leaves_their_letters_open() {
 async fn expired_letters_do_not_count_and_do_not_hide_new_ones() {
     let retention = "deleteCommitLogFilesInterval=0";
     let broker = Harness::start(&[FILES, "fileReservedTime=0", retention]).await;
-    bury(&broker, 3).await;
+    add_letters(&broker, 3).await;
     assert_eq!(handle(&broker, "0..2", false).await, Ok(2));
     broker.create_topic("T", 1).await;
     for _ in 0..16 {
@@ -119,24 +121,24 @@ async fn expired_letters_do_not_count_and_do_not_hide_new_ones() {
         store.log_store().flush().unwrap();
         store.cleaner().clean_now();
         tokio::task::block_in_place(|| store.cleaner().round());
-        open(&broker).await.is_empty()
+        open_letters(&broker).await.is_empty()
     })
     .await;
     drop(store);
     let broker = broker.restart_as(&["fileReservedTime=72"]).await;
     let clean = Command::request(request::CLEAN_EXPIRED_CONSUMEQUEUE);
     assert_eq!(broker.call(clean).await.code, 0);
-    bury(&broker, 4).await;
-    assert_eq!(open(&broker).await, "3..7");
+    add_letters(&broker, 4).await;
+    assert_eq!(open_letters(&broker).await, "3..7");
     assert_eq!(handle(&broker, "6..7", false).await, Ok(1));
-    assert_eq!(open(&broker).await, "3..6");
+    assert_eq!(open_letters(&broker).await, "3..6");
     broker.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn runs_of_handled_letters_are_limited_and_free_their_room() {
     let broker = Harness::start(&["maxOffsets=240"]).await;
-    bury(&broker, 300).await;
+    add_letters(&broker, 300).await;
     let every_other = |count| {
         let ranges = (0..count).map(|n| format!("{}..{}", 2 * n + 1, 2 * n + 2));
         ranges.collect::<Vec<_>>().join(",")
@@ -149,14 +151,14 @@ async fn runs_of_handled_letters_are_limited_and_free_their_room() {
     assert_eq!(handle(&broker, &every_other(100), false).await, Ok(100));
     assert_eq!(handle(&broker, "0..300", false).await, Ok(200));
     assert_eq!(broker.broker.offsets.len(), before + 2);
-    assert_eq!(open(&broker).await, "");
+    assert_eq!(open_letters(&broker).await, "");
     broker.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_cannot_be_sent_again_stays_open() {
     let broker = Harness::start(&[]).await;
-    bury(&broker, 2).await;
+    add_letters(&broker, 2).await;
     for offsets in ["1", "1..1", "-1..1", "1..2,0..1", "0..2,1..2", "a..b"] {
         let refused = handle(&broker, offsets, true).await.unwrap_err();
         assert!(refused.contains("ascending ranges"), "{offsets}: {refused}");
@@ -169,6 +171,6 @@ async fn what_cannot_be_sent_again_stays_open() {
     assert_eq!(broker.call(set.with_body(group.to_wire())).await.code, 0);
     let refused = handle(&broker, "0..2", true).await.unwrap_err();
     assert!(refused.contains("no retry queues"), "{refused}");
-    assert_eq!(open(&broker).await, "0..2");
+    assert_eq!(open_letters(&broker).await, "0..2");
     broker.stop().await;
 }

@@ -63,7 +63,7 @@ fn with_field(mut request: Command, name: &str, value: &str) -> Command {
     request.with_ext(name, value)
 }
 
-/// A batch of messages, each with its unique key and its body. An empty key is none.
+/// A batch with the properties `shared`, whose messages each have a unique key and a body. An empty key is none.
 fn batch(shared: &str, messages: &[(&str, &str)]) -> Command {
     batch_with("UNIQ_KEY", shared, messages)
 }
@@ -95,7 +95,8 @@ fn batch_with(key_property: &str, shared: &str, messages: &[(&str, &str)]) -> Co
     Command::request_with(request::SEND_MESSAGE, &header).with_body(body)
 }
 
-/// On a busy machine, a broker may need longer to read its log than it lets a send wait.
+/// Repeats a send while the broker refuses it because it still reads the window from its log. On a busy machine, that
+/// may take longer than the broker lets a send wait.
 async fn send(broker: &Harness, request: &Command) -> Command {
     until_async("the window", async || {
         let answer = broker.call(request.clone()).await;
@@ -108,7 +109,8 @@ fn ids(answer: &Command) -> [Option<&str>; 4] {
     ["msgId", "queueId", "queueOffset", "recallHandle"].map(|field| answer.ext.get(field))
 }
 
-async fn is_new(broker: &Harness, request: &Command) -> Command {
+/// Sends `request`, asserts that none of its messages is taken for a repeat, and returns the answer.
+async fn assert_new(broker: &Harness, request: &Command) -> Command {
     let answer = send(broker, request).await;
     assert_eq!(
         (answer.code, answer.ext.get("placements")),
@@ -118,7 +120,8 @@ async fn is_new(broker: &Harness, request: &Command) -> Command {
     answer
 }
 
-async fn repeats(broker: &Harness, request: &Command, first: &Command) {
+/// Sends `request`, and asserts that it is answered as a repeat, with the ids of the answer `first`.
+async fn assert_repeat(broker: &Harness, request: &Command, first: &Command) {
     let answer = send(broker, request).await;
     assert_eq!(
         (answer.code, answer.ext.get("duplicate")),
@@ -132,21 +135,21 @@ async fn repeats(broker: &Harness, request: &Command, first: &Command) {
 async fn a_repeat_within_the_window_gets_the_ids_of_the_first_copy() {
     let time = Time::new();
     let broker = start(&time, &[]).await;
-    let first = is_new(&broker, &keyed("K", "a")).await;
-    repeats(
+    let first = assert_new(&broker, &keyed("K", "a")).await;
+    assert_repeat(
         &broker,
         &with_field(keyed("K", "a"), "queueId", "1"),
         &first,
     )
     .await;
     time.at(600_000, &broker).await;
-    repeats(&broker, &keyed("K", "a"), &first).await;
+    assert_repeat(&broker, &keyed("K", "a"), &first).await;
     assert_eq!(time.at(600_001, &broker).await, ["a"]);
-    let second = is_new(&broker, &keyed("K", "a")).await;
-    repeats(&broker, &keyed("K", "a"), &second).await;
+    let second = assert_new(&broker, &keyed("K", "a")).await;
+    assert_repeat(&broker, &keyed("K", "a"), &second).await;
 
     set_attributes(&broker, "T", "-dedup.window").await;
-    is_new(&broker, &keyed("K", "a")).await;
+    assert_new(&broker, &keyed("K", "a")).await;
     assert_eq!(time.at(600_001, &broker).await, ["a"; 3]);
     broker.stop().await;
 }
@@ -155,6 +158,7 @@ async fn a_repeat_within_the_window_gets_the_ids_of_the_first_copy() {
 async fn only_the_same_key_and_body_or_the_same_dedup_id_make_a_repeat() {
     let broker = start(&Time::new(), &[]).await;
     set_attributes(&broker, "Other", WINDOW).await;
+    // These two bodies have the same checksum, so only their bytes tell them apart.
     assert_eq!(body_crc(b"plumless"), body_crc(b"buckeroo"));
     let with_id = |id, key, body| send_request("T", &[("DEDUP_ID", id), ("UNIQ_KEY", key)], body);
     let different = [
@@ -168,12 +172,12 @@ async fn only_the_same_key_and_body_or_the_same_dedup_id_make_a_repeat() {
     ];
     let mut firsts = Vec::new();
     for request in &different {
-        firsts.push(is_new(&broker, request).await);
+        firsts.push(assert_new(&broker, request).await);
     }
     for (request, first) in different.iter().zip(&firsts) {
-        repeats(&broker, request, first).await;
+        assert_repeat(&broker, request, first).await;
     }
-    repeats(
+    assert_repeat(
         &broker,
         &with_id("K", "another key", "another body"),
         &firsts[0],
@@ -186,7 +190,7 @@ async fn only_the_same_key_and_body_or_the_same_dedup_id_make_a_repeat() {
 async fn retries_replays_and_messages_without_an_id_are_never_repeats() {
     let broker = start(&Time::new(), &[]).await;
     let key = ("UNIQ_KEY", "K");
-    is_new(&broker, &keyed("K", "a")).await;
+    assert_new(&broker, &keyed("K", "a")).await;
     for request in [
         send_request("T", &[], "a"),
         send_request("T", &[key, ("RETRY_TOPIC", "T")], "a"),
@@ -194,8 +198,8 @@ async fn retries_replays_and_messages_without_an_id_are_never_repeats() {
         send_request("%RETRY%G", &[key, ("DELAY", "3")], "a"),
         send_request("Plain", &[key, ("REAL_TOPIC", "T")], "a"),
     ] {
-        is_new(&broker, &request).await;
-        is_new(&broker, &request).await;
+        assert_new(&broker, &request).await;
+        assert_new(&broker, &request).await;
     }
     broker.stop().await;
 }
@@ -224,7 +228,7 @@ async fn wrong_attributes_are_refused_by_name() {
 async fn repeats_in_one_read_and_on_other_connections_are_stored_once() {
     // The log needs several files, so appends wait for room.
     let broker = start(&Time::new(), &RETENTION).await;
-    is_new(&broker, &keyed("first", "a")).await;
+    assert_new(&broker, &keyed("first", "a")).await;
     let clients = [(); 4].map(|()| new_client().0);
     let mut calls = Vec::new();
     for number in 0..600 {
@@ -249,7 +253,7 @@ async fn repeats_in_one_read_and_on_other_connections_are_stored_once() {
 async fn a_batch_is_judged_message_by_message() {
     let time = Time::new();
     let broker = start(&time, &[]).await;
-    is_new(&broker, &with_field(keyed("B", "b"), "queueId", "1")).await;
+    assert_new(&broker, &with_field(keyed("B", "b"), "queueId", "1")).await;
     let mixed = batch(
         "",
         &[
@@ -261,13 +265,15 @@ async fn a_batch_is_judged_message_by_message() {
             ("C", "c"),
         ],
     );
+    // A placement is `QUEUE:OFFSET`, or `QUEUE:OFFSET:KEY` for a repeat. "plumless" and "buckeroo" have the same
+    // checksum.
     let first = send(&broker, &mixed).await;
     assert_eq!(
         first.ext.get("placements"),
         Some("0:0,1:0:B,0:1,0:0:A,1:0:B,0:2")
     );
     assert!(!first.ext.contains("duplicate"));
-    repeats(&broker, &mixed, &first).await;
+    assert_repeat(&broker, &mixed, &first).await;
     assert_eq!(time.at(0, &broker).await, ["plumless", "buckeroo", "c"]);
     broker.stop().await;
 }
@@ -278,9 +284,9 @@ async fn the_id_of_a_whole_batch_does_not_merge_its_messages() {
     let mut broker = start(&time, &[]).await;
     for shared in ["UNIQ_KEY\u{1}K", "DEDUP_ID\u{1}K"] {
         let request = batch(shared, &[("", "a"); 3]);
-        let first = is_new(&broker, &request).await;
+        let first = assert_new(&broker, &request).await;
         broker = broker.restart().await;
-        repeats(&broker, &request, &first).await;
+        assert_repeat(&broker, &request, &first).await;
     }
     assert_eq!(time.at(0, &broker).await, ["a"; 6]);
     broker.stop().await;
@@ -291,19 +297,19 @@ async fn a_timer_or_a_level_comes_once_and_a_recalled_timer_can_be_sent_again() 
     let time = Time::new();
     let mut broker = start(&time, &[]).await;
     let timer = |key| send_request("T", &[("UNIQ_KEY", key), ("TIMER_DELAY_MS", "9000")], key);
-    let recalled = is_new(&broker, &timer("again")).await;
+    let recalled = assert_new(&broker, &timer("again")).await;
     broker.broker.settle().await;
     let handle = recalled.ext.get("recallHandle").unwrap();
     assert_eq!(broker.call(recall("T", handle)).await.code, 0);
     let level = send_request("T", &[("UNIQ_KEY", "L"), ("DELAY", "2")], "level");
     let mut sent = Vec::new();
     for request in [level, timer("timer"), timer("again")] {
-        sent.push((is_new(&broker, &request).await, request));
+        sent.push((assert_new(&broker, &request).await, request));
     }
     for ms in [1000, 6000, 10_000, 11_000] {
         time.at(ms, &broker).await;
         for (first, request) in &sent {
-            repeats(&broker, request, first).await;
+            assert_repeat(&broker, request, first).await;
         }
         broker = broker.restart().await;
     }
@@ -322,14 +328,15 @@ async fn after_a_crash_exactly_the_messages_in_the_log_count() {
             "queueId",
             ["0", "1", "1"][number % 3],
         );
-        sent.push((is_new(&broker, &request).await, request));
+        sent.push((assert_new(&broker, &request).await, request));
     }
     let kept = end(&broker);
-    is_new(&broker, &keyed("cut", "a")).await;
+    assert_new(&broker, &keyed("cut", "a")).await;
+    // The cut is inside the last record.
     let broker = broker.cut_at(kept + 20, &settings).await;
-    is_new(&broker, &keyed("cut", "a")).await;
+    assert_new(&broker, &keyed("cut", "a")).await;
     for (first, request) in &sent {
-        repeats(&broker, request, first).await;
+        assert_repeat(&broker, request, first).await;
     }
     broker.stop().await;
 }
@@ -344,11 +351,12 @@ async fn a_failed_write_leaves_no_entry_and_a_full_disk_still_knows_repeats() {
         &["diskSpaceWarningLevelRatio=90", "maxMessageSize=1024"],
     )
     .await;
-    let first = is_new(&broker, &keyed("A", "a")).await;
+    let first = assert_new(&broker, &keyed("A", "a")).await;
     let reserve = |bytes| {
         disk.set_reserved(bytes);
         broker.broker.store.cleaner().check_disks();
     };
+    // With so much space reserved for root, the disk counts as full.
     reserve(1 << 40);
     let mixed = batch("", &[("A", "a"), ("B", "b"), ("B", "b")]);
     for request in [keyed("B", "b"), keyed("B", "b"), mixed] {
@@ -357,9 +365,9 @@ async fn a_failed_write_leaves_no_entry_and_a_full_disk_still_knows_repeats() {
             Some(RefusalKind::DiskFull)
         );
     }
-    repeats(&broker, &keyed("A", "a"), &first).await;
+    assert_repeat(&broker, &keyed("A", "a"), &first).await;
     reserve(0);
-    is_new(&broker, &keyed("B", "b")).await;
+    assert_new(&broker, &keyed("B", "b")).await;
 
     let with_id = |body: &str| broker.call(send_request("T", &[("DEDUP_ID", "C")], body));
     let (large, small) = tokio::join!(biased; with_id(&"c".repeat(2000)), with_id("c"));
@@ -382,7 +390,7 @@ async fn a_repeat_is_confirmed_only_when_the_disk_has_the_first_copy() {
     disk.hold_syncs(false);
     assert_eq!([first.code, second.code], [response::FLUSH_DISK_TIMEOUT; 2]);
     broker.broker.store.log_store().flush().unwrap();
-    repeats(&broker, &keyed("A", "a"), &first).await;
+    assert_repeat(&broker, &keyed("A", "a"), &first).await;
     broker.stop().await;
 }
 
@@ -392,15 +400,15 @@ async fn messages_that_cannot_be_read_block_no_send_and_the_broker_says_so() {
     let mut time = Time::new();
     time.environment.disk = Arc::new(disk.clone());
     let broker = time.broker(&RETENTION).await;
-    let first = is_new(&broker, &keyed("A", "a")).await;
+    let first = assert_new(&broker, &keyed("A", "a")).await;
     fill(&broker).await;
     let broker = broker.restart().await;
     broker.broker.settle().await;
     disk.fail(Operation::Read, "commitlog/00000000000000000000", EIO);
     set_attributes(&broker, "T", WINDOW).await;
-    let second = is_new(&broker, &keyed("A", "a")).await;
+    let second = assert_new(&broker, &keyed("A", "a")).await;
     assert_ne!(ids(&first), ids(&second));
-    repeats(&broker, &keyed("A", "a"), &second).await;
+    assert_repeat(&broker, &keyed("A", "a"), &second).await;
     disk.heal();
     assert_eq!(broker.figures().await["dedupShortWindow@T"], "0");
     broker.stop().await;
@@ -426,7 +434,7 @@ async fn a_repeat_is_confirmed_only_when_the_slaves_have_the_first_copy() {
     slave.acknowledge().await;
     in_sync(&master, 1).await;
     let hasty = send_request("T", &[("UNIQ_KEY", "B"), ("WAIT", "false")], "b");
-    is_new(&master, &hasty).await;
+    assert_new(&master, &hasty).await;
     for request in [keyed("B", "b"), batch("", &[("B", "b"), ("A", "a")])] {
         assert_eq!(
             send(&master, &request).await.code,
@@ -451,10 +459,10 @@ async fn a_repeat_is_confirmed_only_when_the_slaves_have_the_first_copy() {
 async fn a_new_master_knows_what_its_predecessor_has_stored() {
     let (_server, name_server) = NameServer::default().start();
     let master = start(&Time::new(), &[&name_server]).await;
-    let before = is_new(&master, &keyed("A", "before the slave")).await;
+    let before = assert_new(&master, &keyed("A", "before the slave")).await;
     let slave = Harness::start(&[SLAVE[0], SLAVE[1], &name_server]).await;
     in_sync(&master, 1).await;
-    let last = is_new(&master, &keyed("B", "last")).await;
+    let last = assert_new(&master, &keyed("B", "last")).await;
     has_all(&slave, &master).await;
     assert_eq!(
         RefusalKind::of(&send(&slave, &keyed("B", "last")).await),
@@ -463,8 +471,8 @@ async fn a_new_master_knows_what_its_predecessor_has_stored() {
     master.stop().await;
     let elected = elect(&slave, true).await;
     assert_eq!(elected.code, 0, "{elected:?}");
-    repeats(&slave, &keyed("B", "last"), &last).await;
-    repeats(&slave, &keyed("A", "before the slave"), &before).await;
+    assert_repeat(&slave, &keyed("B", "last"), &last).await;
+    assert_repeat(&slave, &keyed("A", "before the slave"), &before).await;
     slave.stop().await;
 }
 
@@ -472,7 +480,7 @@ async fn a_new_master_knows_what_its_predecessor_has_stored() {
 async fn a_message_that_was_deleted_purged_or_cleaned_away_does_not_count() {
     let mut broker = start(&Time::new(), &RETENTION).await;
     let message = keyed("K", "a");
-    is_new(&broker, &message).await;
+    assert_new(&broker, &message).await;
     for restarts in [false, true] {
         for code in [request::DELETE_TOPIC_IN_BROKER, request::PURGE_TOPIC] {
             broker.broker.settle().await;
@@ -487,8 +495,8 @@ async fn a_message_that_was_deleted_purged_or_cleaned_away_does_not_count() {
             if restarts {
                 broker = broker.restart().await;
             }
-            let first = is_new(&broker, &message).await;
-            repeats(&broker, &message, &first).await;
+            let first = assert_new(&broker, &message).await;
+            assert_repeat(&broker, &message, &first).await;
         }
     }
     broker.stop().await;
@@ -508,34 +516,34 @@ async fn a_message_that_was_deleted_purged_or_cleaned_away_does_not_count() {
     )
     .await;
     set_attributes(&broker, "T", "-reserve.time").await;
-    is_new(&broker, &message).await;
+    assert_new(&broker, &message).await;
     let stored = end(&broker);
     fill(&broker).await;
     time.at(4 * 86_400_000, &broker).await;
     clean(&broker, stored).await;
-    is_new(&broker, &message).await;
+    assert_new(&broker, &message).await;
     broker.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn at_the_limit_of_memory_the_newest_messages_count_and_the_broker_says_how_old_they_are() {
     let time = Time::new();
-    // Room for 128 messages.
+    // Room for 128 messages: of the 200 below, one a second, those from number 72 on. The oldest is then 127 s old.
     let mut broker = start(&time, &["maxDedupBytes=4096"]).await;
     let mut sent = Vec::new();
     for second in 0..200 {
         time.manual.set_ms(time.start + 1000 * second);
         let request = keyed(&second.to_string(), "a");
-        sent.push((is_new(&broker, &request).await, request));
+        sent.push((assert_new(&broker, &request).await, request));
     }
     for _ in 0..2 {
         for (first, request) in &sent[72..] {
-            repeats(&broker, request, first).await;
+            assert_repeat(&broker, request, first).await;
         }
         assert_eq!(broker.figures().await["dedupShortWindow@T"], "127");
         broker = broker.restart().await;
     }
-    is_new(&broker, &sent[71].1).await;
+    assert_new(&broker, &sent[71].1).await;
     broker.stop().await;
 }
 
@@ -564,17 +572,17 @@ async fn a_waiting_message_counts_until_it_is_delivered_and_purged() {
             assert_eq!(broker.call(request).await.code, 0);
         };
         let message = send_request("T", &[wait, ("DEDUP_ID", "order")], "a");
-        let first = is_new(&broker, &message).await;
-        is_new(&broker, &keyed("K", "raises the floor")).await;
+        let first = assert_new(&broker, &message).await;
+        assert_new(&broker, &keyed("K", "raises the floor")).await;
         purge().await;
-        repeats(&broker, &message, &first).await;
+        assert_repeat(&broker, &message, &first).await;
         time.at(5000, &broker).await;
         until_async("the delivery", async || {
             broker.broker.store.reader().max_offset("T", 0).get() == 2
         })
         .await;
         purge().await;
-        is_new(&broker, &message).await;
+        assert_new(&broker, &message).await;
         broker.stop().await;
     }
 }
@@ -584,9 +592,9 @@ async fn another_delay_tag_or_property_makes_another_message_unless_it_has_a_ded
     let mut broker = start(&Time::new(), &[]).await;
     let key = ("UNIQ_KEY", "K");
     let id = ("DEDUP_ID", "order");
-    is_new(&broker, &keyed("K", "a")).await;
-    is_new(&broker, &with_field(keyed("K", "a"), "flag", "8")).await;
-    let with_id = is_new(&broker, &send_request("T", &[id], "a")).await;
+    assert_new(&broker, &keyed("K", "a")).await;
+    assert_new(&broker, &with_field(keyed("K", "a"), "flag", "8")).await;
+    let with_id = assert_new(&broker, &send_request("T", &[id], "a")).await;
     let mut sent = Vec::new();
     for change in [
         ("DELAY", "1"),
@@ -600,14 +608,14 @@ async fn another_delay_tag_or_property_makes_another_message_unless_it_has_a_ded
     ] {
         sent.push((
             change,
-            is_new(&broker, &send_request("T", &[key, change], "a")).await,
+            assert_new(&broker, &send_request("T", &[key, change], "a")).await,
         ));
-        repeats(&broker, &send_request("T", &[id, change], "a"), &with_id).await;
+        assert_repeat(&broker, &send_request("T", &[id, change], "a"), &with_id).await;
     }
     broker = broker.restart().await;
     for (change, first) in sent {
         let attempt = send_request("T", &[change, ("BORN_TIMESTAMP", "5"), key], "a");
-        repeats(&broker, &with_field(attempt, "queueId", "1"), &first).await;
+        assert_repeat(&broker, &with_field(attempt, "queueId", "1"), &first).await;
     }
     broker.stop().await;
 }
@@ -615,6 +623,8 @@ async fn another_delay_tag_or_property_makes_another_message_unless_it_has_a_ded
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_received_message_can_be_postponed_again_and_again() {
     let broker = start(&Time::new(), &[]).await;
+    // Such properties show that a consumer has received the message. Only `CONSUME_START_TIME` tells a second
+    // postponement from a retried request.
     let postponed = |added| {
         send_request(
             "T",
@@ -623,10 +633,10 @@ async fn a_received_message_can_be_postponed_again_and_again() {
         )
     };
     for time in ["1", "2"] {
-        is_new(&broker, &postponed(("MAX_OFFSET", "1"))).await;
+        assert_new(&broker, &postponed(("MAX_OFFSET", "1"))).await;
         let pushed = postponed(("CONSUME_START_TIME", time));
-        let first = is_new(&broker, &pushed).await;
-        repeats(&broker, &pushed, &first).await;
+        let first = assert_new(&broker, &pushed).await;
+        assert_repeat(&broker, &pushed, &first).await;
     }
     broker.stop().await;
 }
@@ -635,8 +645,8 @@ async fn a_received_message_can_be_postponed_again_and_again() {
 async fn the_seal_of_a_forwarded_message_makes_no_difference() {
     let broker = start(&Time::new(), &[]).await;
     let forwarded = |seal| send_request("T", &[("__CRC32#", seal), ("UNIQ_KEY", "A")], "body");
-    let first = is_new(&broker, &forwarded("1111111110")).await;
-    repeats(&broker, &forwarded("2222222220"), &first).await;
-    repeats(&broker, &keyed("A", "body"), &first).await;
+    let first = assert_new(&broker, &forwarded("1111111110")).await;
+    assert_repeat(&broker, &forwarded("2222222220"), &first).await;
+    assert_repeat(&broker, &keyed("A", "body"), &first).await;
     broker.stop().await;
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use minimq_broker::Environment;
 use minimq_common::temporary::TemporaryFolder;
+use minimq_protocol::code::response;
 use minimq_store::Beginning;
 use minimq_store::internal::log_losses;
 use minimq_store::io::SimulatedDisk;
@@ -17,6 +18,11 @@ use super::in_sync::in_sync;
 use super::replication::{FILES, NameServer, SLAVE, end, has_all};
 use super::support::{Harness, TIMEOUT, send_request, signed};
 
+const FILE_SIZE: i64 = 65_536;
+/// The length of the greeting with which a mini-MQ master answers the offset -1.
+const GREETING_LEN: usize = 42;
+
+/// Waits until the slave reports trouble with its master in a text that has all these words.
 pub(super) async fn trouble(slave: &Harness, words: &[&str]) {
     let mut last = None;
     until_async(&words.join(", "), async || {
@@ -55,9 +61,10 @@ async fn a_slave_follows_a_master_that_lost_more_than_one_log_file() {
     let [(_, known)] = master.broker.slaves.connected()[..] else {
         panic!("one slave");
     };
+    // Only a mini-MQ slave sends its ids.
     assert!(known.member.is_some(), "it is of this kind");
     let lost = end(&master) - common;
-    assert!(lost > 3 * 65_536, "{lost}");
+    assert!(lost > 3 * FILE_SIZE, "{lost}");
 
     let master = master
         .cut_at(common, &[FILES, "skipDamagedRecords=true", &name_server])
@@ -83,7 +90,6 @@ async fn a_slave_follows_a_master_that_lost_more_than_one_log_file() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slave_copies_again_what_is_damaged_in_the_first_file_that_it_shares_with_its_master() {
-    const FILE_SIZE: i64 = 65_536;
     let cluster = LocalCluster::start(1);
     let name_server = format!("namesrvAddr={}", cluster.name_servers()[0]);
     let master = Harness::start(&[FILES, &name_server]).await;
@@ -169,13 +175,13 @@ async fn a_master_gets_acknowledged_messages_back_from_its_slave_after_a_power_c
         "brokerRole=SYNC_MASTER",
         "minInSyncReplicas=2",
     ];
-    let accepts = async |master: &Harness| {
+    let until_accepting = async |master: &Harness| {
         let gate = master.broker.store.log_store().gate();
         until_async("a slave in sync", async || gate.refusal().is_none()).await;
     };
     let master = Harness::start(&settings).await;
     let slave = Harness::start(&[SLAVE[0], SLAVE[1], FILES, &name_server]).await;
-    accepts(&master).await;
+    until_accepting(&master).await;
     master.send("T", &[], "on disk").await;
     let flushed = end(&master);
     for _ in 0..8 {
@@ -192,7 +198,7 @@ async fn a_master_gets_acknowledged_messages_back_from_its_slave_after_a_power_c
     // The slave does not find the new port of its master until the test tells it.
     let (_other_server, other_name_server) = other.start();
     let settings = [FILES, &other_name_server, settings[2], settings[3]];
-    // A start notes this when the machine has another boot id.
+    // A start clears `intact` like this after a power cut, which it recognises by a new boot id.
     log_store
         .update_epochs(|epochs| epochs.intact = false)
         .unwrap();
@@ -204,13 +210,20 @@ async fn a_master_gets_acknowledged_messages_back_from_its_slave_after_a_power_c
     )
     .await;
     empty.stop().await;
-    assert_eq!(master.call(send_request("T", &[], "early")).await.code, 14);
+    assert_eq!(
+        master.call(send_request("T", &[], "early")).await.code,
+        response::SERVICE_NOT_AVAILABLE
+    );
     let pulled = master.pull("T", 9, ("TAG", "*")).await;
-    assert_eq!(pulled.code, 14, "the consumer's offset is not moved");
+    assert_eq!(
+        pulled.code,
+        response::SERVICE_NOT_AVAILABLE,
+        "the consumer's offset is not moved"
+    );
 
     *first.master.lock().unwrap() = other.master.lock().unwrap().clone();
     slave.broker.registration.changed();
-    accepts(&master).await;
+    until_accepting(&master).await;
     assert_eq!(end(&master), acknowledged);
     assert!(
         !slave.broker.start_again.is_cancelled(),
@@ -352,7 +365,7 @@ async fn invalid_connections_get_nothing_of_the_log() {
         let address = &master.broker.identity.ha_address;
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(&(-1_i64).to_be_bytes()).await.unwrap();
-        stream.read_exact(&mut [0; 42]).await.unwrap();
+        stream.read_exact(&mut [0; GREETING_LEN]).await.unwrap();
         stream.write_all(nonsense).await.unwrap();
         let mut heard = Vec::new();
         let reading = stream.read_to_end(&mut heard);
@@ -410,15 +423,17 @@ async fn a_sync_master_that_may_work_alone_first_asks_its_slaves_for_some_second
     }
 }
 
-/// As after a crash right before the checkpoint. A slave keeps what it knows to be confirmed.
+/// Zeroes the confirmed offset in the checkpoint, as after a crash right before it is saved. Otherwise the slave would
+/// refuse to truncate the messages that it knows to be confirmed.
 fn forget_confirmed_offset(folder: &TemporaryFolder) {
     let path = folder.path().join("store/checkpoint");
     let mut bytes = std::fs::read(&path).unwrap();
-    bytes[108..120].fill(0);
+    let confirmed_offset_and_its_checksum = 108..120;
+    bytes[confirmed_offset_and_its_checksum].fill(0);
     std::fs::write(path, bytes).unwrap();
 }
 
-/// Lets a replicated store see that its machine has started anew.
+/// Changes the boot id in the file `epochs`, so that the next start takes the machine for rebooted.
 fn reboot(folder: &TemporaryFolder) {
     let path = folder.path().join("store/epochs");
     let text = std::fs::read_to_string(&path).unwrap();

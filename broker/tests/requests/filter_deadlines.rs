@@ -20,12 +20,14 @@ use super::timers::Time;
 
 const LONG_POLL: (&str, &str) = ("pollTime", "600000");
 
+/// The broker's request to a filter server for verdicts on messages of one queue.
 struct Question {
     queue_id: i32,
     responder: Responder,
 }
 
 impl Question {
+    /// `verdicts` has a digit for each message, from the first on: 1 keeps it, and 0 drops it.
     fn answer(self, verdicts: &str) {
         let answer = Command::response(self.responder.request(), 0).with_ext("verdicts", verdicts);
         self.responder.respond(answer);
@@ -75,7 +77,7 @@ impl Scene {
         }
     }
 
-    async fn question(&self) -> Question {
+    async fn next_question(&self) -> Question {
         let questions = &self.questions.0;
         until_async("a question", async || !questions.lock().unwrap().is_empty()).await;
         questions.lock().unwrap().remove(0)
@@ -88,12 +90,12 @@ impl Scene {
     /// Gives the verdicts for a request after it has timed out.
     async fn answer_late(&self, verdicts: &str) {
         assert_eq!(self.receive(&[]).await.code, POLLING_TIMEOUT);
-        self.question().await.answer(verdicts);
+        self.next_question().await.answer(verdicts);
     }
 
     /// Receives, and answers only the first question.
     async fn receive_with(&self, verdicts: &str) -> Command {
-        let answer = async { self.question().await.answer(verdicts) };
+        let answer = async { self.next_question().await.answer(verdicts) };
         tokio::join!(self.receive(&[LONG_POLL]), answer).0
     }
 
@@ -146,12 +148,12 @@ async fn late_verdicts_of_a_replaced_attachment_do_not_count() {
 async fn a_search_resumes_at_the_next_queue_although_the_first_has_a_backlog() {
     let scene = Scene::with_queues(2).await;
     let filter = async {
-        let first = scene.question().await;
+        let first = scene.next_question().await;
         let slow_queue = first.queue_id;
         first.answer("0");
         let mut unanswered = Vec::new();
         loop {
-            let question = scene.question().await;
+            let question = scene.next_question().await;
             if question.queue_id != slow_queue {
                 question.answer("001");
                 return unanswered;
@@ -168,7 +170,7 @@ async fn a_search_resumes_at_the_next_queue_although_the_first_has_a_backlog() {
 async fn requests_behind_a_search_are_answered_while_it_waits() {
     let scene = Scene::with_queues(1).await;
     let (first, ()) = tokio::join!(scene.receive(&[LONG_POLL]), async {
-        let question = scene.question().await;
+        let question = scene.next_question().await;
         let (short, begin) =
             tokio::join!(scene.receive(&[]), scene.receive(&[(BEGIN_ONLY, "true")]));
         assert_eq!([short.code, begin.code], [POLLING_TIMEOUT, 0]);
@@ -193,9 +195,9 @@ async fn a_request_for_one_queue_passes_the_slow_search_of_another() {
             .unwrap()
     };
     let slow = ask("0");
-    let slow_question = scene.question().await;
+    let slow_question = scene.next_question().await;
     let quick = ask("1");
-    scene.question().await.answer("100");
+    scene.next_question().await.answer("100");
     assert_eq!(offsets(&quick.await.unwrap()), [0]);
     slow_question.answer("010");
     assert_eq!(offsets(&slow.await.unwrap()), [1]);
@@ -214,7 +216,7 @@ async fn a_short_poll_learns_that_no_filter_server_runs() {
 async fn a_pull_tells_how_far_it_is_and_the_next_one_gets_the_late_verdicts() {
     let scene = Scene::with_queues(1).await;
     let pull = async |offset, verdicts| {
-        let answer = async { scene.question().await.answer(verdicts) };
+        let answer = async { scene.next_question().await.answer(verdicts) };
         tokio::join!(scene.broker.pull("T", offset, ("TAG", "*")), answer).0
     };
     let first = pull(0, "0").await;
@@ -234,7 +236,7 @@ async fn a_costly_selector_ends_a_read_at_the_first_message_that_it_has_not_seen
         broker.send("T", &[("n", &number)], "body").await;
     }
     broker.broker.settle().await;
-    // It grows until it is costly on this machine.
+    // The selector grows until a pull runs out of time within the first eighth of the messages.
     let mut selector = "n > 1.5".to_owned();
     loop {
         let pulled = broker.pull("T", 0, ("SQL92", &selector)).await;

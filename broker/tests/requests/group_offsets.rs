@@ -21,8 +21,9 @@ use super::support::wire::{Consumer, Pull, Send, Wire, number, ok};
 use super::support::{Harness, START_MS, manual_time};
 
 const QUEUES: i32 = 3;
+const FOUND: i32 = response::SUCCESS;
 const MOVED: i32 = response::PULL_OFFSET_MOVED;
-const NO_MESSAGE: i32 = response::PULL_NOT_FOUND;
+const NOTHING_NEW: i32 = response::PULL_NOT_FOUND;
 const MEMBER: Consumer<'_> = Consumer {
     group: "G",
     broadcasting: false,
@@ -51,7 +52,7 @@ async fn with_old_topic(broker: Harness) -> Harness {
     broker
 }
 
-fn about(code: i32, queue_id: i32) -> Command {
+fn queue_request(code: i32, queue_id: i32) -> Command {
     Command::request(code)
         .with_ext("consumerGroup", "G")
         .with_ext("topic", "T")
@@ -60,7 +61,7 @@ fn about(code: i32, queue_id: i32) -> Command {
 
 async fn query(wire: &mut Wire, queue_id: i32) -> Option<i64> {
     let answer = wire
-        .call(&about(request::QUERY_CONSUMER_OFFSET, queue_id))
+        .call(&queue_request(request::QUERY_CONSUMER_OFFSET, queue_id))
         .await;
     (answer.code != response::QUERY_NOT_FOUND).then(|| number(&answer, "offset"))
 }
@@ -70,7 +71,7 @@ async fn commit(wire: &mut Wire, offset: i64) {
 }
 
 fn awaited_commit(offset: i64) -> Command {
-    about(request::UPDATE_CONSUMER_OFFSET, 0).with_ext("commitOffset", &offset.to_string())
+    queue_request(request::UPDATE_CONSUMER_OFFSET, 0).with_ext("commitOffset", &offset.to_string())
 }
 
 /// The broker answers a commit of the Go client, but treats it as one-way, so it waits for nothing.
@@ -102,8 +103,8 @@ async fn start(broker: &Harness, lookup: Option<Command>) {
     wire.pull(&Pull::new("T", 0, offset)).await;
 }
 
-fn end() -> Option<Command> {
-    Some(about(request::GET_MAX_OFFSET, 0))
+fn lookup_of_end() -> Option<Command> {
+    Some(queue_request(request::GET_MAX_OFFSET, 0))
 }
 
 /// What a new member is told about each queue.
@@ -121,6 +122,7 @@ async fn member(broker: &Harness) -> Wire {
     wire
 }
 
+/// Moves G to a time: 0 is the beginning of the queues, and -1 their end.
 fn seek(timestamp: i64) -> Command {
     Command::request(request::INVOKE_BROKER_TO_RESET_OFFSET)
         .with_ext("topic", "T")
@@ -129,7 +131,8 @@ fn seek(timestamp: i64) -> Command {
         .with_ext("isForce", "true")
 }
 
-/// A broker on a copy of the store as it is now, as a restore leaves it: with no word on how it has stopped.
+/// A broker on a copy of the store as it is now. As after a restore, the file `abort` is empty, so it does not tell a
+/// kill from a power cut.
 fn backup(broker: &Harness) -> impl Future<Output = Harness> + use<> {
     let folder = broker.copy_of_store();
     std::fs::write(folder.path().join("store/abort"), "").unwrap();
@@ -148,7 +151,7 @@ async fn restored_with_new_messages() -> Harness {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_pull_stores_the_start_of_all_queues_and_later_ones_start_at_their_beginning() {
     let broker = with_old_topic(Harness::start(&[]).await).await;
-    start(&broker, end()).await;
+    start(&broker, lookup_of_end()).await;
     send(&broker, 2).await;
     broker.create_topic("T", QUEUES + 1).await;
     let broker = broker.restart().await;
@@ -164,7 +167,7 @@ async fn a_commit_of_no_offset_neither_starts_a_group_nor_moves_it_back() {
     ok(&wire.call(&one_way_commit(-1)).await);
     assert!(offsets(&broker).await.is_empty());
 
-    start(&broker, end()).await;
+    start(&broker, lookup_of_end()).await;
     ok(&wire.call(&one_way_commit(-1)).await);
     assert_eq!(offsets(&broker).await, [3, 3, 3]);
 }
@@ -181,7 +184,7 @@ async fn a_query_beside_the_first_pull_never_leads_to_old_messages() {
                 .with_ext("queueId", &i32::to_string(&queue_id))
         };
         wire.call(&query(0)).await;
-        wire.call(&about(request::GET_MAX_OFFSET, 0)).await;
+        wire.call(&queue_request(request::GET_MAX_OFFSET, 0)).await;
         let first_pull = Pull {
             group: &group,
             ..Pull::new("T", 0, 3)
@@ -202,7 +205,7 @@ async fn a_group_starts_at_its_time_in_all_queues() {
     let broker = with_old_topic(Harness::start_with(environment, &[]).await).await;
     time.advance(std::time::Duration::from_secs(10));
     send(&broker, 2).await;
-    let search = about(request::SEARCH_OFFSET_BY_TIMESTAMP, 0);
+    let search = queue_request(request::SEARCH_OFFSET_BY_TIMESTAMP, 0);
     start(
         &broker,
         Some(search.with_ext("timestamp", &(START_MS + 9000).to_string())),
@@ -216,7 +219,7 @@ async fn a_consumer_that_only_looks_at_the_end_does_not_start_there() {
     let broker = with_old_topic(Harness::start(&[]).await).await;
     let mut wire = member(&broker).await;
     assert_eq!(query(&mut wire, 0).await, None);
-    wire.call(&about(request::GET_MAX_OFFSET, 0)).await;
+    wire.call(&queue_request(request::GET_MAX_OFFSET, 0)).await;
     assert!(offsets(&broker).await.is_empty());
     pull(&mut wire, 0, None).await;
     assert_eq!(offsets(&broker).await, [1, 1, 1]);
@@ -228,7 +231,8 @@ async fn an_empty_queue_of_an_old_topic_does_not_make_a_group_read_the_others_fr
     broker.create_topic("T", QUEUES + 1).await;
     let mut wire = member(&broker).await;
     assert_eq!(query(&mut wire, QUEUES).await, None);
-    wire.call(&about(request::GET_MAX_OFFSET, QUEUES)).await;
+    wire.call(&queue_request(request::GET_MAX_OFFSET, QUEUES))
+        .await;
     wire.pull(&Pull::new("T", QUEUES, 0)).await;
     assert_eq!(offsets(&broker).await, [3, 3, 3, 0]);
 }
@@ -243,7 +247,7 @@ async fn a_start_at_one_set_is_stored_at_the_other_too() {
     for set in [&first, &second] {
         until_async("the discovery", async || offsets(set).await.is_empty()).await;
     }
-    start(&second, end()).await;
+    start(&second, lookup_of_end()).await;
     until_async("the start", async || offsets(&first).await == [3, 3, 3]).await;
 }
 
@@ -256,12 +260,12 @@ async fn a_seek_moves_a_consumer_that_ignores_its_notice_also_after_a_restart() 
     commit(&mut wire, 3).await;
     let broker = broker.restart().await;
     let mut wire = member(&broker).await;
-    assert_eq!(pull(&mut wire, 3, Some(3)).await, (NO_MESSAGE, 1));
+    assert_eq!(pull(&mut wire, 3, Some(3)).await, (NOTHING_NEW, 1));
     assert_eq!(pull(&mut wire, 3, Some(3)).await, (MOVED, 1));
     assert_eq!(offsets(&broker).await, [1, 1, 1]);
-    assert_eq!(pull(&mut wire, 1, Some(3)).await, (0, 3));
+    assert_eq!(pull(&mut wire, 1, Some(3)).await, (FOUND, 3));
     assert_eq!(offsets(&broker).await, [1, 1, 1]);
-    assert_eq!(pull(&mut wire, 3, Some(2)).await, (NO_MESSAGE, 3));
+    assert_eq!(pull(&mut wire, 3, Some(2)).await, (NOTHING_NEW, 3));
     assert_eq!(offsets(&broker).await, [2, 1, 1]);
 }
 
@@ -270,8 +274,8 @@ async fn a_poller_does_not_undo_a_seek_to_the_end_by_repeating_its_last_commit()
     let broker = with_old_topic(Harness::start(&[]).await).await;
     let mut wire = member(&broker).await;
     done(&broker, seek(-1)).await;
-    assert_eq!(pull(&mut wire, 2, None).await, (NO_MESSAGE, 3));
-    assert_eq!(pull(&mut wire, 3, None).await, (NO_MESSAGE, 3));
+    assert_eq!(pull(&mut wire, 2, None).await, (NOTHING_NEW, 3));
+    assert_eq!(pull(&mut wire, 3, None).await, (NOTHING_NEW, 3));
     commit(&mut wire, 2).await;
     assert_eq!(offsets(&broker).await, [3, 3, 3]);
 }
@@ -292,7 +296,9 @@ async fn assert_seeks_hold_against(request: Command) {
         }
         ok(&operator.answer(seek_id).await);
         // The broker handles requests in order, but delays the answers of redirected pulls.
-        let last_id = consumer.write(&about(request::GET_MIN_OFFSET, 0)).await;
+        let last_id = consumer
+            .write(&queue_request(request::GET_MIN_OFFSET, 0))
+            .await;
         let is_last = |frame: Command| frame.is_response() && frame.opaque == last_id;
         while !is_last(consumer.next().await.unwrap()) {}
 
@@ -332,7 +338,7 @@ async fn a_seek_ends_a_long_poll_and_its_notice_has_the_form_that_the_member_rea
     let opaque = poller.write(&long_poll.command()).await;
     until_async("the poll", async || broker.broker.held.len() == 1).await;
     let moved = ResetOffsetBody::from_json(&broker.call(seek(0)).await.body).unwrap();
-    assert_eq!(poller.answer(opaque).await.code, NO_MESSAGE);
+    assert_eq!(poller.answer(opaque).await.code, NOTHING_NEW);
     let notice = loop {
         let command = wire.next().await.unwrap();
         if command.code == request::RESET_CONSUMER_CLIENT_OFFSET {
@@ -373,12 +379,15 @@ async fn an_offset_from_before_a_restore_leads_to_the_restored_end_also_after_a_
     commit(&mut wire, 6).await;
     assert_eq!(pull(&mut wire, 6, Some(6)).await, (MOVED, 3));
     assert_eq!(query(&mut wire, 0).await, Some(3));
-    assert_eq!(pull(&mut wire, 3, None).await, (0, 8));
+    assert_eq!(pull(&mut wire, 3, None).await, (FOUND, 8));
     commit(&mut wire, 5).await;
 
     // Its offsets are now those of the new history.
     let broker = broker.restart().await;
-    assert_eq!(pull(&mut member(&broker).await, 7, Some(6)).await, (0, 8));
+    assert_eq!(
+        pull(&mut member(&broker).await, 7, Some(6)).await,
+        (FOUND, 8)
+    );
     assert_eq!(offsets(&broker).await[0], 6);
 }
 
@@ -386,7 +395,7 @@ async fn an_offset_from_before_a_restore_leads_to_the_restored_end_also_after_a_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn asking_for_the_start_of_a_queue_does_not_make_an_offset_from_before_a_restore_believed() {
     let broker = restored_with_new_messages().await;
-    let start_of_queue = about(request::GET_MIN_OFFSET, 0);
+    let start_of_queue = queue_request(request::GET_MIN_OFFSET, 0);
 
     let mut wire = member(&broker).await;
     ok(&wire.call(&start_of_queue).await);
@@ -403,7 +412,7 @@ async fn asking_for_the_end_of_a_queue_does_not_make_a_commit_from_before_a_rest
     let broker = restored_with_new_messages().await;
     let member_that_asked = async || {
         let mut wire = member(&broker).await;
-        let end = wire.call(&about(request::GET_MAX_OFFSET, 0)).await;
+        let end = wire.call(&queue_request(request::GET_MAX_OFFSET, 0)).await;
         assert_eq!(number(&end, "offset"), 8);
         wire
     };
@@ -428,6 +437,7 @@ async fn a_consumer_whose_first_request_after_a_restore_is_a_commit_is_not_taken
     let by_tool = || awaited_commit(6);
     let by_go = one_way_commit(6);
     let by_our_client = by_tool().with_ext(BY_CONSUMER_FIELD, "true");
+    // A consumer's commit goes back to the restored end at 3. Only an operator's is believed.
     for (commit, stored) in [(by_go, 3), (by_our_client, 3), (by_tool(), 6)] {
         ok(&broker.connect().await.call(&commit).await);
         assert_eq!(offsets(&broker).await[0], stored);
@@ -467,7 +477,7 @@ async fn handed_over(name_server: &str) -> (Harness, [Wire; 2], Harness) {
     in_sync(&former, 1).await;
     let (mut puller, mut other) = (former.connect().await, former.connect().await);
     pull(&mut puller, 1, None).await;
-    ok(&other.call(&about(request::GET_MIN_OFFSET, 0)).await);
+    ok(&other.call(&queue_request(request::GET_MIN_OFFSET, 0)).await);
     ok(&elect(&master, false).await);
     (former, [puller, other], master)
 }

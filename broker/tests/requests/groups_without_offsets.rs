@@ -41,7 +41,7 @@ async fn progress(broker: &Harness) -> Vec<(i64, i64)> {
         .collect()
 }
 
-/// As a member asks for its offset before it pulls.
+/// Asks for G's offset as a member does before it pulls, and returns the answer's code.
 async fn ask_offset(client: &minimq_remoting::Client, addr: &str) -> i32 {
     let header = QueryConsumerOffsetRequest {
         consumer_group: "G",
@@ -55,6 +55,7 @@ async fn ask_offset(client: &minimq_remoting::Client, addr: &str) -> i32 {
     answer.unwrap().code
 }
 
+/// Sends `count` messages, and waits until their queue ends at `end`.
 async fn send(broker: &Harness, count: usize, end: i64) {
     for _ in 0..count {
         broker.send("T", &[], "x").await;
@@ -107,14 +108,17 @@ async fn the_lag_of_a_member_without_offsets_counts_from_its_start() {
     // A tool that looks at the offset is no member that begins.
     let (tool, _) = new_client();
     for client in [&tool, &broker.client] {
-        assert_eq!(ask_offset(client, &broker.addr).await, 22);
+        assert_eq!(
+            ask_offset(client, &broker.addr).await,
+            response::QUERY_NOT_FOUND
+        );
     }
     let end = Command::request(request::GET_MAX_OFFSET).with_ext("topic", "T");
     done(&broker, end.with_ext("queueId", "0")).await;
     broker.pull("T", 5, ("TAG", "*")).await;
     send(&broker, 3, 8).await;
     assert_eq!(progress(&broker).await, [(8, 5)]);
-    // What is stored counts.
+    // A stored offset replaces the start.
     broker.broker.offsets.commit("G", "T", 0, 7);
     assert_eq!(progress(&broker).await, [(8, 7)]);
     broker.stop().await;
@@ -142,7 +146,11 @@ async fn offsets_of_a_deleted_topic_lead_to_the_beginning_of_the_new_one() {
     done(&broker, commit("G", "T", 3)).await;
     assert_eq!(progress(&broker).await, [(5, 0)]);
     let moved = response::PULL_OFFSET_MOVED;
-    for (offset, code, next) in [(3, moved, "0"), (0, 0, "5"), (3, 0, "5")] {
+    for (offset, code, next) in [
+        (3, moved, "0"),
+        (0, response::SUCCESS, "5"),
+        (3, response::SUCCESS, "5"),
+    ] {
         let answer = broker.pull("T", offset, ("TAG", "*")).await;
         assert_eq!(
             (answer.code, answer.ext.get("nextBeginOffset")),

@@ -1,14 +1,25 @@
-//! What a synchronous master promises when slaves of its own kind are in sync: the slave here is a socket that speaks
-//! their protocol, and acknowledges when the test wants it to.
+//! What a synchronous master promises when mini-MQ slaves are in sync. The slave here is a socket that speaks their
+//! protocol, and acknowledges when the test wants it to.
 
 use minimq_protocol::Command;
-use minimq_protocol::code::response;
+use minimq_protocol::code::{request, response};
 use minimq_testkit::wait::until_async;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::replication::{NameServer, SLAVE, end, has_all};
 use super::support::{Harness, TIMEOUT, send_request};
+
+// The kinds of frames. `broker/src/ha/frame.rs` describes the protocol.
+const JOIN: u32 = 1;
+const MASTER_LOG: u32 = 2;
+const START_AT: u32 = 3;
+const DATA: u32 = 4;
+const ACK: u32 = 5;
+
+const GREETING_LEN: usize = 42;
+/// The bytes of a frame's header after its offset: two more numbers and two checksums.
+const REST_OF_HEADER_LEN: usize = 24;
 
 /// A frame with its checksums.
 fn frame(kind: u32, offset: i64, payload: &[u8]) -> Vec<u8> {
@@ -34,28 +45,29 @@ impl Slave {
         let address = &master.broker.identity.ha_address;
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(&(-1_i64).to_be_bytes()).await.unwrap();
-        stream.read_exact(&mut [0; 42]).await.unwrap();
+        stream.read_exact(&mut [0; GREETING_LEN]).await.unwrap();
+        // The store id, the broker id, the newest epoch, the broker name, an empty account, and the signature.
         let mut join = Vec::new();
         join.extend(7_u128.to_be_bytes());
         join.extend(broker_id.to_be_bytes());
         join.extend(0_i64.to_be_bytes());
         join.extend(b"\0\x02b0\0\0");
         join.extend([0; 32]);
-        stream.write_all(&frame(1, 0, &join)).await.unwrap();
+        stream.write_all(&frame(JOIN, 0, &join)).await.unwrap();
         let mut slave = Self { stream, end: 0 };
-        assert_eq!(slave.frame().await.0, 2, "epochs");
-        let want = frame(3, 0, b"");
+        assert_eq!(slave.frame().await.0, MASTER_LOG, "epochs");
+        let want = frame(START_AT, 0, b"");
         slave.stream.write_all(&want).await.unwrap();
         slave
     }
 
-    /// Kind, offset and length of the payload.
+    /// Reads a frame, and returns its kind, its offset and the length of its payload.
     async fn frame(&mut self) -> (u32, i64, i64) {
         tokio::time::timeout(TIMEOUT, async {
             let len = self.stream.read_u32().await.unwrap();
             let kind = self.stream.read_u32().await.unwrap();
             let offset = self.stream.read_i64().await.unwrap();
-            let mut rest = vec![0; 24 + len as usize];
+            let mut rest = vec![0; REST_OF_HEADER_LEN + len as usize];
             self.stream.read_exact(&mut rest).await.unwrap();
             (kind, offset, len.into())
         })
@@ -67,17 +79,18 @@ impl Slave {
     pub(crate) async fn receive(&mut self, end: i64) {
         while self.end < end {
             let (kind, offset, len) = self.frame().await;
-            assert_eq!((kind, offset), (4, self.end));
+            assert_eq!((kind, offset), (DATA, self.end));
             self.end += len;
         }
     }
 
     pub(crate) async fn acknowledge(&mut self) {
-        let ack = frame(5, self.end, b"");
+        let ack = frame(ACK, self.end, b"");
         self.stream.write_all(&ack).await.unwrap();
     }
 }
 
+/// Waits until exactly `count` slaves are in sync.
 pub(crate) async fn in_sync(master: &Harness, count: usize) {
     until_async(&format!("{count} in sync"), async || {
         let slaves = master.broker.slaves.connected();
@@ -139,7 +152,7 @@ async fn a_message_is_acknowledged_and_shown_when_all_slaves_in_sync_have_it() {
     })
     .await;
 
-    // One says nothing any more: sends and consumers wait no longer than is configured.
+    // One slave stops acknowledging. Sends and consumers wait for it no longer than is configured.
     let [mut quick, silent] = slaves;
     let copying = tokio::spawn(async move {
         loop {
@@ -151,7 +164,8 @@ async fn a_message_is_acknowledged_and_shown_when_all_slaves_in_sync_have_it() {
     // The limit is lowered when the send waits. Before that, both slaves might count as late.
     let lower = async {
         until_async("the last message", async || end(&master) > whole).await;
-        let set = Command::request(25).with_body("haMaxTimeSlaveNotCatchup=500");
+        let set = Command::request(request::UPDATE_BROKER_CONFIG)
+            .with_body("haMaxTimeSlaveNotCatchup=500");
         assert_eq!(master.call(set).await.code, 0);
     };
     let send = master.call(send_request("T", &[], "one is enough"));
@@ -243,7 +257,8 @@ async fn with_too_few_in_sync_a_message_is_refused_before_it_is_stored() {
         .await;
     }
     // No send has to succeed from here on, so a busy machine may make the slave late.
-    let set = Command::request(25).with_body("haMaxTimeSlaveNotCatchup=1000");
+    let set =
+        Command::request(request::UPDATE_BROKER_CONFIG).with_body("haMaxTimeSlaveNotCatchup=1000");
     assert_eq!(master.call(set).await.code, 0);
     // After a restart it is in sync again.
     let slave = slave.restart().await;
@@ -251,8 +266,8 @@ async fn with_too_few_in_sync_a_message_is_refused_before_it_is_stored() {
     call("after").await;
     has_all(&slave, &master).await;
     slave.stop().await;
-    // What comes before it is missed is stored, and waits for it.
-    let set = Command::request(25).with_body("slaveTimeout=100");
+    // Until the master notices that the slave is gone, a send is stored, and waits for this timeout.
+    let set = Command::request(request::UPDATE_BROKER_CONFIG).with_body("slaveTimeout=100");
     assert_eq!(master.call(set).await.code, 0);
     until_async("the refusal", refused).await;
     master.stop().await;
@@ -264,8 +279,9 @@ async fn a_damaged_frame_ends_the_connection() {
     let mut slave = Slave::join(&master, 1).await;
     slave.acknowledge().await;
     in_sync(&master, 1).await;
-    let mut ack = frame(5, 0, b"");
-    ack[15] ^= 1;
+    let mut ack = frame(ACK, 0, b"");
+    let low_byte_of_offset = 15;
+    ack[low_byte_of_offset] ^= 1;
     slave.stream.write_all(&ack).await.unwrap();
     until_async("the end of the connection", async || {
         master.broker.slaves.connected().is_empty()

@@ -69,6 +69,7 @@ pub(crate) async fn gets_lock(broker: &Harness, client: &str) -> bool {
         .is_empty()
 }
 
+/// Sends a request, and asserts that it succeeds.
 pub(crate) async fn done(broker: &Harness, request: Command) {
     let answer = broker.call(request).await;
     assert_eq!(answer.code, 0, "{}", answer.remark());
@@ -188,6 +189,8 @@ async fn an_edited_file_replaces_its_table_and_an_old_missing_or_damaged_one_doe
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_changes_that_an_earlier_release_left_beside_its_files_are_read_once() {
+    // A line of such a file, as `broker/src/log/exports/legacy.rs` describes it. `before` is the version of the table
+    // before the change.
     let line = |before: i64, sign: char, topic: &str| {
         let version = format!(
             r#""dataVersion":{{"counter":{},"timestamp":7}}"#,
@@ -202,6 +205,7 @@ async fn the_changes_that_an_earlier_release_left_beside_its_files_are_read_once
     std::fs::create_dir_all(&config).unwrap();
     let file = r#"{"dataVersion":{"counter":2,"timestamp":7},"topicConfigTable":{"Deleted":{}}}"#;
     std::fs::write(config.join("topics.json"), file).unwrap();
+    // The table file has version 2, so it is newer than the first line. The third line gets a wrong checksum.
     let lines = [
         line(1, '+', "Outdated"),
         line(2, '+', "New"),
@@ -363,7 +367,7 @@ async fn on_a_full_disk_consumers_commit_and_acknowledge_and_operators_delete_to
     fill().await;
     assert!(broker.figures().await["trouble"].contains("No space left"));
     done(&broker, commit("G", "T", 5)).await;
-    // Above the watermark.
+    // Space that is reserved for root takes the disk above `diskSpaceWarningLevelRatio`.
     disk.set_reserved(1 << 40);
     broker.broker.store.cleaner().check_disks();
     assert!(broker.broker.store.log_store().gate().is_disk_full());

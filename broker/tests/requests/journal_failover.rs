@@ -24,6 +24,8 @@ use super::support::{Harness, TIMEOUT, new_client, pull_request, records, send_r
 use super::transactions::{self, GROUP, TX, half};
 
 const SYNC: &str = "brokerRole=SYNC_MASTER";
+/// The length of the greeting with which a mini-MQ master answers the offset -1.
+const GREETING_LEN: usize = 42;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_writer_waits_for_the_slaves_and_says_if_they_do_not_answer() {
@@ -227,6 +229,8 @@ async fn a_consumer_that_read_lost_messages_gets_the_new_ones_at_their_offsets()
         slave.send("T", &[], "new").await;
     }
     slave.broker.settle().await;
+    // The bits of `flags` are 1 for a commit, 2 for a long poll, and 4 for a subscription in the request. The pulls at
+    // offset 3 are those of consumers that have read two messages which the slave never got.
     let pull_at = async |group: &str, flags: &str, offset: i64| {
         let mut pull = pull_request(group, "T", offset, ("TAG", "*"));
         pull.ext.set("sysFlag", flags);
@@ -275,7 +279,7 @@ async fn connections_that_do_not_sign_in_are_limited_in_number_size_and_time() {
             .await
             .unwrap();
         stream.write_i64(-1).await.unwrap();
-        stream.read_exact(&mut [0; 42]).await.unwrap();
+        stream.read_exact(&mut [0; GREETING_LEN]).await.unwrap();
         stream
     };
     let is_closed = async |stream: &mut TcpStream| {
@@ -284,11 +288,13 @@ async fn connections_that_do_not_sign_in_are_limited_in_number_size_and_time() {
             .unwrap()
             .is_err()
     };
+    // The header of a `Join` frame that announces a payload of `len` bytes.
     let head = |len: u32| {
         let head = [&len.to_be_bytes()[..], &1_u32.to_be_bytes(), &[0; 28]].concat();
         [&head[..], &crc32fast::hash(&head).to_be_bytes()].concat()
     };
     let mut strangers = Vec::new();
+    // The replication port keeps at most 64 connections that have not signed in.
     for _ in 0..65 {
         strangers.push(connect(&master).await);
     }

@@ -37,6 +37,7 @@ async fn the_limit_of_topics_applies_to_every_kind_and_the_refusal_names_it() {
     set(&broker, format!("maxTopics={limit}")).await;
     let sent = broker.send("LAST", &[], "x").await;
     let offset_id = sent.ext.get("msgId").unwrap();
+    // The last 16 hex digits of the id are the message's log offset.
     let physical = i64::from_str_radix(&offset_id[offset_id.len() - 16..], 16).unwrap();
     // The consumer can continue. Only messages that it sends back are refused.
     let beat = broker
@@ -55,7 +56,11 @@ async fn the_limit_of_topics_applies_to_every_kind_and_the_refusal_names_it() {
     ] {
         let (what, answer) = (request.code, broker.call(request).await);
         let expected = format!("the broker has {limit} topics, no more are allowed (maxTopics)");
-        assert_eq!((answer.code, answer.remark()), (1, &*expected), "{what}");
+        assert_eq!(
+            (answer.code, answer.remark()),
+            (response::SYSTEM_ERROR, &*expected),
+            "{what}"
+        );
     }
     assert_eq!(broker.broker.topics.len(), limit);
     broker.send("LAST", &[], "y").await;
@@ -95,7 +100,7 @@ async fn offsets_of_unknown_groups_are_stored_up_to_a_part_of_the_limit() {
     ] {
         let answer = broker.call(commit(group, topic, queue, 0)).await;
         assert!(
-            answer.code == 1 && answer.remark().contains(part),
+            answer.code == response::SYSTEM_ERROR && answer.remark().contains(part),
             "{}",
             answer.remark()
         );
@@ -109,6 +114,7 @@ async fn offsets_of_unknown_groups_are_stored_up_to_a_part_of_the_limit() {
             refused = answer.remark().to_owned();
         }
     }
+    // Groups that the broker does not have may use a tenth of the limit.
     assert_eq!(broker.broker.offsets.len(), 3);
     assert!(
         refused.contains("maxOffsets") && refused.contains("create group"),
@@ -122,7 +128,10 @@ async fn offsets_of_unknown_groups_are_stored_up_to_a_part_of_the_limit() {
     }
     let answer = broker.call(commit("Real", "T", 27, 5)).await;
     let expected = "the broker has 30 offsets of consumer groups, no more are allowed (maxOffsets)";
-    assert_eq!((answer.code, answer.remark()), (1, expected));
+    assert_eq!(
+        (answer.code, answer.remark()),
+        (response::SYSTEM_ERROR, expected)
+    );
     assert_eq!(code(commit("Real", "T", 26, 6)).await, 0, "one it has");
     assert_eq!(code(commit("Later", "T", 3, 8)).await, 0, "one it has");
     let delete = Command::request(request::DELETE_SUBSCRIPTIONGROUP).with_ext("groupName", "Later");
@@ -156,7 +165,8 @@ async fn a_new_topic_or_group_survives_a_crash_right_after_the_answer() {
         .with_body(r#"{"groupName":"G","retryMaxTimes":3}"#);
     assert_eq!(broker.call(group).await.code, 0);
     broker.send("BY_SEND", &[], "x").await;
-    let broker = broker.cut_at(8_388_608, &[]).await;
+    let end_of_first_log_file = 8_388_608;
+    let broker = broker.cut_at(end_of_first_log_file, &[]).await;
     let topics = &broker.broker.topics;
     assert_eq!(topics.get("MADE").unwrap().read_queue_nums, 3);
     assert!(topics.contains("BY_SEND") && !topics.contains("GONE"));
@@ -172,6 +182,7 @@ async fn a_topic_that_cannot_be_saved_is_not_acknowledged() {
     let aside = broker.folder.path().join("store/aside");
     std::fs::create_dir_all(&config).unwrap();
     std::fs::rename(&config, &aside).unwrap();
+    // With a file in the place of the folder, nothing can be saved in it.
     std::fs::write(&config, "in the way").unwrap();
     for request in [send_request("NEW", &[], "x"), create("MADE")] {
         let answer = broker.call(request).await;
@@ -182,6 +193,7 @@ async fn a_topic_that_cannot_be_saved_is_not_acknowledged() {
             answer.remark()
         );
     }
+    // This topic is built in, so nothing has to be saved for it.
     broker.send("BenchmarkTest", &[], "y").await;
     std::fs::remove_file(&config).unwrap();
     std::fs::rename(&aside, &config).unwrap();

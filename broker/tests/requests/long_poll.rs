@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::{Command, perm};
 use minimq_testkit::wait::until_async;
 
 use super::support::Harness;
@@ -89,7 +89,7 @@ async fn a_message_wakes_exactly_the_pulls_it_matches() {
     println!("{matching} of {pulls} woken in {:?}", sent.elapsed());
 }
 
-/// A pull is answered with code 19 at its timeout. The pulls of a closed connection are dropped.
+/// A pull is answered with `PULL_NOT_FOUND` at its timeout. The pulls of a closed connection are dropped.
 #[tokio::test(flavor = "multi_thread")]
 async fn held_pulls_end_at_their_timeout_or_when_their_connection_closes() {
     let broker = Harness::start(&[]).await;
@@ -101,7 +101,7 @@ async fn held_pulls_end_at_their_timeout_or_when_their_connection_closes() {
     };
     let begin = Instant::now();
     let pulled = wire.pull(&pull(1_000)).await;
-    assert_eq!(pulled.numbers(), (19, 0, 0, 0));
+    assert_eq!(pulled.numbers(), (response::PULL_NOT_FOUND, 0, 0, 0));
     assert!(begin.elapsed() >= Duration::from_millis(1_000));
     let mut other = broker.connect().await;
     for _ in 0..5 {
@@ -112,6 +112,7 @@ async fn held_pulls_end_at_their_timeout_or_when_their_connection_closes() {
     until_async("none waits", async || broker.broker.held.is_empty()).await;
 }
 
+/// Sends a long poll, waits until the broker holds it, and returns its request number.
 async fn hold(broker: &Harness, wire: &mut Wire, pull: Pull<'_>) -> i32 {
     let pull = Pull {
         suspend_ms: Some(15_000),
@@ -177,7 +178,7 @@ async fn a_held_pull_is_refused_if_a_new_one_would_be_refused() {
         };
         let opaque = hold(&broker, &mut pulling, pull).await;
         ok(&match topic {
-            "WriteOnly" => wire.create_topic(topic, 2, 2, 2).await,
+            "WriteOnly" => wire.create_topic(topic, 2, 2, perm::WRITE).await,
             "Narrow" => wire.create_topic(topic, 1, 2, 6).await,
             _ => {
                 let update = Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP);

@@ -32,6 +32,7 @@ fn purge_before(time_ms: i64) -> Command {
     purge("T").with_ext("before", &time_ms.to_string())
 }
 
+/// Sends a request that must succeed, and returns a numeric field of its answer.
 async fn number(broker: &Harness, request: Command, field: &str) -> i64 {
     let answer = broker.call(request).await;
     assert_eq!(answer.code, 0, "{}", answer.remark());
@@ -132,6 +133,7 @@ async fn the_journal_gets_a_floor_only_when_a_message_expires() {
     let time = Time::new();
     let broker = time.broker(&[]).await;
     send(&broker, 0).await;
+    // None of these times lets the message expire yet.
     for (round, hours) in (1..).zip(["-1", "0", "72"]) {
         done(&broker, topic_with("T", &format!("+reserve.time={hours}"))).await;
         let before = end(&broker);
@@ -163,6 +165,7 @@ async fn a_purge_is_exact_in_every_queue_and_keeps_groups_and_numbering() {
         send(&broker, queue_id).await;
     }
     done(&broker, commit("G", "T", 1)).await;
+    // Each purge counts only the messages that the ones before it have left.
     for (before, count) in [
         (i64::MIN, 0),
         (time.start, 0),
@@ -378,6 +381,7 @@ async fn waiting_messages_outlive_a_purge_and_their_first_ids_go_with_the_next_o
 async fn a_message_whose_dead_letter_was_purged_can_get_another() {
     let broker = Harness::start(&[]).await;
     let mut bury = send_back(send(&broker, 0).await);
+    // This level makes the message a dead letter at once.
     bury.ext.set("delayLevel", "-1");
     let letters = || Command::request(request::GET_DEAD_LETTERS).with_ext("group", "G");
     done(&broker, bury.clone()).await;

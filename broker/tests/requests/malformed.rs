@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use minimq_protocol::Command;
 use minimq_protocol::SerializeType;
-use minimq_protocol::code::response;
+use minimq_protocol::code::{request, response};
 
 use super::support::Harness;
 use super::support::wire::*;
@@ -26,8 +26,22 @@ async fn unknown_codes_are_answered_unless_one_way() {
 /// Requests without fields, without the needed ones, or with fields that are no numbers are refused.
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_without_their_fields_are_refused() {
-    const CODES: [i32; 14] = [10, 310, 11, 12, 14, 15, 29, 30, 36, 37, 41, 34, 103, 215];
-    const END_TRANSACTION: i32 = 37;
+    const CODES: [i32; 14] = [
+        request::SEND_MESSAGE,
+        request::SEND_MESSAGE_V2,
+        request::PULL_MESSAGE,
+        request::QUERY_MESSAGE,
+        request::QUERY_CONSUMER_OFFSET,
+        request::UPDATE_CONSUMER_OFFSET,
+        request::SEARCH_OFFSET_BY_TIMESTAMP,
+        request::GET_MAX_OFFSET,
+        request::CONSUMER_SEND_MSG_BACK,
+        request::END_TRANSACTION,
+        request::LOCK_BATCH_MQ,
+        request::HEART_BEAT,
+        request::REGISTER_BROKER,
+        request::DELETE_TOPIC_IN_BROKER,
+    ];
     let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     for serialize in [SerializeType::Json, SerializeType::Rocketmq] {
@@ -36,6 +50,7 @@ async fn requests_without_their_fields_are_refused() {
             let mut requests = vec![plain.clone(), plain.clone().with_ext("other", "1")];
             for value in ["abc", "4294967296", ""] {
                 let mut request = plain.clone();
+                // The one-letter names are those of `SEND_MESSAGE_V2`.
                 for text in [
                     "topic",
                     "consumerGroup",
@@ -62,12 +77,15 @@ async fn requests_without_their_fields_are_refused() {
             }
             for request in requests {
                 let opaque = wire.write(&request).await;
-                if code == END_TRANSACTION && wire.is_silent(Duration::from_millis(300)).await {
+                if code == request::END_TRANSACTION
+                    && wire.is_silent(Duration::from_millis(300)).await
+                {
                     continue;
                 }
                 let answer = wire.answer(opaque).await;
                 // Deleting a topic that is not there is done already.
-                let deletes = code == 215 && request.ext.get("topic").is_some();
+                let deletes =
+                    code == request::DELETE_TOPIC_IN_BROKER && request.ext.get("topic").is_some();
                 assert!(
                     answer.code != response::SUCCESS || deletes,
                     "{request:?} was answered {answer:?}"
@@ -121,13 +139,13 @@ async fn headers_of_other_clients_are_understood() {
     ok(&answer);
     assert_eq!(number(&answer, "offset"), 0);
 
-    let request = Command::request(30)
+    let request = Command::request(request::GET_MAX_OFFSET)
         .with_serialize(SerializeType::Rocketmq)
         .with_ext("topic", "T")
         .with_ext("queueId", "0")
         .with_ext("unknown", "field");
     let mut bytes = request.to_frame().to_vec();
-    // Length, header length, code; then the language.
+    // An unknown language. Its byte follows the frame's length (4 bytes), the header's length (4) and the code (2).
     bytes[10] = 99;
     wire.stream.write_all(&bytes).await.unwrap();
     let answer = wire.answer(request.opaque).await;
@@ -168,10 +186,14 @@ async fn heartbeats_without_optional_fields_are_accepted_and_damaged_ones_refuse
     let odd = r#"{"clientID":"x","consumerDataSet":[{"groupName":"Odd","consumeType":"CONSUME_SOMEHOW",
         "consumeFromWhere":"FROM_NOWHERE","subscriptionDataSet":[{"topic":"T","subString":"*"}]}]}"#;
     for body in ["{}", r#"{"clientID":"x"}"#, odd] {
-        ok(&wire.call(&Command::request(34).with_body(body)).await);
+        ok(&wire
+            .call(&Command::request(request::HEART_BEAT).with_body(body))
+            .await);
     }
     for body in ["{x", ""] {
-        let answer = wire.call(&Command::request(34).with_body(body)).await;
+        let answer = wire
+            .call(&Command::request(request::HEART_BEAT).with_body(body))
+            .await;
         has_code(&answer, response::SYSTEM_ERROR);
     }
     let consumer = Consumer {

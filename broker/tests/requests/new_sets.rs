@@ -17,6 +17,9 @@ use super::journal::{commit, delete_topic, done, query_offset};
 use super::receiving::pop;
 use super::support::{Harness, pull_request, records};
 
+/// The field of a receive that asks to start at the end if the group is new.
+const FROM_THE_END: (&str, &str) = ("initMode", "1");
+
 /// Two sets. The groups G and Receiving have read the one message of topic T at the old set.
 struct Sets {
     old: Harness,
@@ -26,6 +29,7 @@ struct Sets {
     _cluster: LocalCluster,
 }
 
+/// Without a name server, the other set cannot find this one.
 const APART: &str = "namesrvAddr=";
 
 impl Sets {
@@ -58,6 +62,7 @@ async fn send(set: &Harness, count: i64) {
     until_async("the messages in their queue", async || end() == wanted).await;
 }
 
+/// Waits until the set has given both groups of the old set the offset 0.
 async fn until_adopted(set: &Harness) {
     for group in ["G", "Receiving"] {
         until_async("the offset", async || {
@@ -93,7 +98,7 @@ async fn a_stopped_group_reads_a_new_set_from_the_beginning_and_a_new_group_does
     );
     let answer = new.call(query_offset("G", "T")).await;
     assert_eq!(answer.ext.get("offset"), Some("0"));
-    let answer = new.call(pop("Receiving", "T", &[("initMode", "1")])).await;
+    let answer = new.call(pop("Receiving", "T", &[FROM_THE_END])).await;
     assert_eq!(records(&answer).len(), 3);
     let answer = new.call(query_offset("Late", "T")).await;
     assert_eq!(answer.code, response::QUERY_NOT_FOUND);
@@ -157,10 +162,7 @@ async fn while_a_known_set_is_away_groups_start_at_the_beginning_and_health_says
     send(&sets.new, 3).await;
     let answer = sets.new.call(query_offset("G", "T")).await;
     assert_eq!(answer.ext.get("offset"), Some("0"));
-    let answer = sets
-        .new
-        .call(pop("Receiving", "T", &[("initMode", "1")]))
-        .await;
+    let answer = sets.new.call(pop("Receiving", "T", &[FROM_THE_END])).await;
     assert_eq!(records(&answer).len(), 3);
     until_async("the trouble", async || trouble(&sets.new).await.is_some()).await;
 
@@ -179,7 +181,7 @@ async fn groups_that_have_skipped_go_back_when_an_unknown_set_returns() {
     new.register_consumer("G", "T", ("TAG", "*"), 1).await;
     until_new(&new, "G").await;
     done(&new, commit("G", "T", 3)).await;
-    let receive = || pop("Receiving", "T", &[("initMode", "1")]);
+    let receive = || pop("Receiving", "T", &[FROM_THE_END]);
     assert_eq!(records(&new.call(receive()).await).len(), 0);
 
     let _old = old.restart_as(&[&sets.joined]).await;

@@ -33,6 +33,8 @@ async fn pulls_of_old_messages_wait_for_their_turn_only_while_messages_arrive() 
         assert_eq!(broker.call(update).await.code, 0);
     };
     let count = async |offset| records(&broker.call(pull(offset)).await).len();
+    // While the test holds this lock, a throttled pull cannot be answered. So the pulls that are answered below are not
+    // throttled.
     let turn = broker.broker.old_reads.lock().await;
     assert_eq!(count(0).await, 256, "new messages");
     set("accessMessageInMemoryMaxRatio=0").await;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::{Command, perm};
 use minimq_testkit::wait::until_async;
 
 use super::support::wire::*;
@@ -20,7 +20,7 @@ fn offset_request(code: i32) -> Command {
 async fn offsets_topics_groups_and_messages_survive_a_restart() {
     let mut broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
-    ok(&wire.create_topic("Made", 3, 2, 4).await);
+    ok(&wire.create_topic("Made", 3, 2, perm::READ).await);
     for i in 0..5 {
         let body = format!("m{i}");
         ok(&wire.send(&Send::new("T", 0, body.as_bytes())).await);
@@ -39,7 +39,7 @@ async fn offsets_topics_groups_and_messages_survive_a_restart() {
     let made = broker.broker.topics.get("Made").unwrap();
     assert_eq!(
         (made.read_queue_nums, made.write_queue_nums, made.perm),
-        (3, 2, 4)
+        (3, 2, perm::READ)
     );
     let strict = broker.broker.groups.get("Strict").unwrap();
     assert_eq!((strict.consume_enable, strict.retry_max_times), (false, 3));
@@ -66,13 +66,13 @@ async fn delayed_messages_are_delivered_once_and_on_time_across_restarts() {
         .await);
     drop(wire);
     broker = broker.restart().await;
-    let reader = |broker: &Harness| broker.broker.store.reader().max_offset("T", 2).get();
+    let delivered = |broker: &Harness| broker.broker.store.reader().max_offset("T", 2).get();
     time.advance(Duration::from_millis(2_999));
     broker.settle().await;
-    assert_eq!(reader(&broker), 0, "not before its time");
+    assert_eq!(delivered(&broker), 0, "not before its time");
     time.advance(Duration::from_millis(1));
     broker.settle().await;
-    assert_eq!(reader(&broker), 1, "at its time");
+    assert_eq!(delivered(&broker), 1, "at its time");
     let mut wire = broker.connect().await;
     let pulled = wire.pull(&Pull::new("T", 2, 0)).await;
     let message = &pulled.messages[0];
@@ -89,7 +89,7 @@ async fn delayed_messages_are_delivered_once_and_on_time_across_restarts() {
     time.advance(Duration::from_secs(3));
     broker.settle().await;
     broker.until_readable("T", 3, 1).await;
-    assert_eq!(reader(&broker), 1);
+    assert_eq!(delivered(&broker), 1);
 }
 
 /// Under light load a delayed message is due within a few ms of its time; the broker does not look only now and then.
@@ -126,12 +126,12 @@ async fn delayed_messages_are_delivered_once_and_in_order_after_the_log_was_full
     ];
     let (environment, time) = manual_time();
     let broker = Harness::start_with(environment, &settings).await;
-    // There is no third file as long as a folder has its name.
+    // A folder with the name of the third log file keeps the broker from creating that file, so the log becomes full.
     let root = broker.broker.config.get().store.store_path_root_dir.clone();
     let third = root.join(format!("commitlog/{:020}", 2 * FILE));
     std::fs::create_dir(&third).unwrap();
     let mut wire = broker.connect().await;
-    // The last one is small: there would be room for it.
+    // The last body is small enough to fit into the full log, but it must not overtake the others.
     let bodies: Vec<String> = (0..20)
         .map(|i| format!("{i:>width$}", width = if i < 19 { 5_000 } else { 2 }))
         .collect();

@@ -54,7 +54,7 @@ async fn a_slave_replaces_a_lost_master_and_continues_its_work() {
     .await;
     master.send("T", &[("DELAY", "1")], "later").await;
     has_all(&slave, &master).await;
-    // What a consumer says on its connection is known as long as that lasts.
+    // A consumer that has registered with the slave must still be a member after the promotion.
     slave.register_consumer("G", "T", ("TAG", "*"), 1).await;
     master.stop().await;
 
@@ -71,7 +71,7 @@ async fn a_slave_replaces_a_lost_master_and_continues_its_work() {
         [Some(2), Some(50), Some(9)],
         "as they were committed"
     );
-    // Nobody copies it yet.
+    // The new master has no slave yet.
     let sent = slave.call(send_request("T", &[], "3")).await;
     assert_eq!(
         sent.code,
@@ -196,7 +196,7 @@ async fn a_running_master_hands_over_and_becomes_a_slave() {
         texts(&follower, "T").await == ["first", "second"]
     })
     .await;
-    // And back again: both are what their configuration says.
+    // A handover back gives both their configured roles, so neither needs a file that overrides its role.
     let elected = elect(&follower, false).await;
     assert_eq!(elected.code, 0, "{}", elected.remark());
     for broker in [&follower, &slave] {
@@ -250,7 +250,7 @@ async fn a_new_topic_is_found_though_its_messages_were_not_shown_yet() {
         &name_server,
     ];
     let master = Harness::start(&settings).await;
-    // Until this one has a message, no consumer sees it.
+    // This slave is in sync but acknowledges nothing more, so the next message is never confirmed.
     let mut slow = Slave::join(&master, 2).await;
     slow.receive(end(&master)).await;
     slow.acknowledge().await;

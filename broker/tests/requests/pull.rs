@@ -1,7 +1,7 @@
 //! What a pull is answered: offsets, refusals, budgets, tags.
 
-use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::{Command, perm};
 
 use super::support::Harness;
 use super::support::wire::*;
@@ -19,17 +19,21 @@ async fn offsets_outside_the_queue_are_corrected() {
     let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     fill(&mut wire, &broker, "T", 10, b"m").await;
+    // Expected are the code, the next offset, and the queue's minimum and maximum offset.
     for (offset, expected) in [
-        (11, (21, 10, 0, 10)),
-        (99_999, (21, 10, 0, 10)),
-        (10, (19, 10, 0, 10)),
-        (-5, (21, 0, 0, 10)),
+        (11, (response::PULL_OFFSET_MOVED, 10, 0, 10)),
+        (99_999, (response::PULL_OFFSET_MOVED, 10, 0, 10)),
+        (10, (response::PULL_NOT_FOUND, 10, 0, 10)),
+        (-5, (response::PULL_OFFSET_MOVED, 0, 0, 10)),
     ] {
         let pulled = wire.pull(&Pull::new("T", 0, offset)).await;
         assert_eq!(pulled.numbers(), expected, "offset {offset}");
     }
     ok(&wire.create_topic("E", 4, 4, 6).await);
-    for (offset, expected) in [(0, (19, 0, 0, 0)), (5, (21, 0, 0, 0))] {
+    for (offset, expected) in [
+        (0, (response::PULL_NOT_FOUND, 0, 0, 0)),
+        (5, (response::PULL_OFFSET_MOVED, 0, 0, 0)),
+    ] {
         let pulled = wire.pull(&Pull::new("E", 0, offset)).await;
         assert_eq!(pulled.numbers(), expected, "empty queue, offset {offset}");
     }
@@ -40,7 +44,7 @@ async fn the_code_of_a_refused_pull_names_the_reason() {
     let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
     ok(&wire.create_topic("T", 4, 4, 6).await);
-    ok(&wire.create_topic("WriteOnly", 4, 4, 2).await);
+    ok(&wire.create_topic("WriteOnly", 4, 4, perm::WRITE).await);
     for group in [
         r#"{"groupName":"Off","consumeEnable":false}"#,
         r#"{"groupName":"NoBroadcast","consumeEnable":true,"consumeBroadcastEnable":false}"#,
@@ -89,6 +93,7 @@ async fn the_code_of_a_refused_pull_names_the_reason() {
 async fn a_pull_respects_the_limits_of_count_and_bytes() {
     let broker = Harness::start(&[]).await;
     let mut wire = broker.connect().await;
+    // By default an answer has at most 256 KiB and 1024 messages, but at least one message.
     fill(&mut wire, &broker, "Large", 5, &vec![b'x'; 100_000]).await;
     let pulled = wire.pull(&Pull::new("Large", 0, 0)).await;
     assert_eq!((pulled.messages.len(), pulled.next), (2, 2));
@@ -140,13 +145,19 @@ async fn filtered_pulls_make_progress() {
         subscription: Some("Z"),
         ..b
     };
-    assert_eq!(wire.pull(&z).await.numbers(), (20, 10, 0, 10));
+    assert_eq!(
+        wire.pull(&z).await.numbers(),
+        (response::PULL_RETRY_IMMEDIATELY, 10, 0, 10)
+    );
     // If the broker held this pull, it would get no answer.
     let waiting = Pull {
         suspend_ms: Some(3_600_000),
         ..z
     };
-    assert_eq!(wire.pull(&waiting).await.numbers(), (20, 10, 0, 10));
+    assert_eq!(
+        wire.pull(&waiting).await.numbers(),
+        (response::PULL_RETRY_IMMEDIATELY, 10, 0, 10)
+    );
 
     let body = batch_body(&vec![(b"m".as_slice(), "TAGS\u{1}A"); 200]);
     for _ in 0..10 {

@@ -95,6 +95,7 @@ async fn every_word_of_the_keys_finds_its_message() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_with_the_same_hash_are_distinguished_by_the_client() {
     let broker = Harness::start(&[]).await;
+    // The index uses Java's `String.hashCode`, in which "Aa" and "BB" collide.
     for (topic, key) in [
         ("T", "AaAa"),
         ("T", "BBBB"),
@@ -168,7 +169,7 @@ async fn a_message_is_found_by_its_offset_in_the_log() {
     assert_eq!(records(&answer)[0].body(), b"here");
     for none in [id.physical_offset + 1, -1, i64::MAX, i64::MIN, 1 << 50] {
         let answer = view(none).await;
-        assert_eq!(answer.code, 1);
+        assert_eq!(answer.code, response::SYSTEM_ERROR);
         let remark = format!("can not find message by the offset, {none}");
         assert!(answer.remark().starts_with(&remark), "{}", answer.remark());
     }
@@ -205,6 +206,7 @@ async fn entries_of_a_consume_queue_are_listed_with_the_result_of_a_groups_filte
     let entries = body.queue_data.unwrap();
     let verdicts: Vec<bool> = entries.iter().map(|entry| entry.eval).collect();
     assert_eq!(verdicts, [true, false, true]);
+    // The values of Java's `String.hashCode` for "A" and "B".
     assert_eq!((entries[0].tags_code, entries[1].tags_code), (65, 66));
     assert_eq!(
         entries[1].physic_offset,
@@ -234,7 +236,10 @@ async fn entries_of_a_consume_queue_are_listed_with_the_result_of_a_groups_filte
     let answer = broker
         .call(Command::request_with(request::QUERY_CONSUME_QUEUE, &header))
         .await;
-    assert_eq!((answer.code, answer.remark()), (1, "3@NO is not exist!"));
+    assert_eq!(
+        (answer.code, answer.remark()),
+        (response::SYSTEM_ERROR, "3@NO is not exist!")
+    );
     broker.stop().await;
 }
 
@@ -245,7 +250,7 @@ async fn keys_are_found_after_a_change_of_the_index_that_keeps_its_file_length()
     for key in keys {
         broker.send("T", &[("KEYS", key)], key).await;
     }
-    // An entry is as long as five slots.
+    // An entry is as long as five slots, so all these pairs give the same file length.
     for (slots, entries) in [(1000, 4000), (1500, 3900), (1495, 3901), (500, 4100)] {
         broker = broker
             .restart_as(&[

@@ -27,6 +27,7 @@ async fn with_quiet_topic(settings: &[&str]) -> Harness {
     }
     done(&broker, commit("G", "T", 3)).await;
     let log_store = broker.broker.store.log_store();
+    // An internal queue without messages has a next offset too, which a new slave must learn.
     log_store.raise_next_queue_offset(TRANS_OP_HALF_TOPIC, 0, QueueOffset(7));
     let written = end(&broker);
     fill(&broker).await;

@@ -32,7 +32,7 @@ const ACCOUNTS: &str = "accounts:
 - {accessKey: neighbour, secretKey: the-secret, topicPerms: [T=PUB|SUB], groupPerms: [G=SUB]}
 ";
 
-async fn guarded(keys: &[&str]) -> Harness {
+async fn with_access_control(keys: &[&str]) -> Harness {
     let folder = TemporaryFolder::new().unwrap();
     std::fs::create_dir(folder.path().join("conf")).unwrap();
     std::fs::write(folder.path().join("conf/plain_acl.yml"), ACCOUNTS).unwrap();
@@ -48,7 +48,7 @@ fn by(account: &str, request: Command) -> Command {
     signed(request, account, "the-secret")
 }
 
-fn of_topic(topic: &str, changes: &str) -> Command {
+fn set_topic_quota(topic: &str, changes: &str) -> Command {
     let header = CreateTopicRequest {
         topic,
         read_queue_nums: 1,
@@ -64,7 +64,7 @@ fn of_topic(topic: &str, changes: &str) -> Command {
     )
 }
 
-fn of_group(key: &str, value: &str) -> Command {
+fn set_group_quota(key: &str, value: &str) -> Command {
     let body = format!(r#"{{"groupName":"G","attributes":{{"{key}":"{value}"}}}}"#);
     by(
         "operator",
@@ -72,7 +72,7 @@ fn of_group(key: &str, value: &str) -> Command {
     )
 }
 
-fn of_account(account: &str, changes: &str) -> Command {
+fn set_account_quota(account: &str, changes: &str) -> Command {
     let request = Command::request(request::UPDATE_ACCOUNT_QUOTA);
     by(
         "operator",
@@ -93,7 +93,7 @@ async fn first_quota(broker: &Harness) -> QuotaUsage {
     seen_by(broker, "operator").await.remove(0)
 }
 
-fn long(topic: &str) -> Command {
+fn long_send(topic: &str) -> Command {
     send_request_with(request::SEND_MESSAGE_V2, topic, &[], &"x".repeat(LONG))
 }
 
@@ -116,7 +116,7 @@ fn pull(offset: usize) -> Command {
     pull_request("G", "T", offset as i64, ("TAG", "*"))
 }
 
-/// Returns the time to wait.
+/// Asserts that a quota has refused the request, and returns the time to wait.
 #[track_caller]
 fn assert_limited(answer: &Command, words: &str) -> Duration {
     assert_eq!(answer.code, response::FLOW_CONTROL, "{}", answer.remark());
@@ -131,7 +131,11 @@ fn assert_limited(answer: &Command, words: &str) -> Duration {
 #[tokio::test]
 async fn a_batch_passes_on_credit_and_the_next_send_after_the_named_time() {
     let broker = Harness::start(&[]).await;
-    done(&broker, of_topic("T", "+send.rate=1,+send.bytes=1000")).await;
+    done(
+        &broker,
+        set_topic_quota("T", "+send.rate=1,+send.bytes=1000"),
+    )
+    .await;
     done(&broker, batch_of(60)).await;
     let wait = assert_limited(
         &broker.call(batch_of(1)).await,
@@ -145,7 +149,7 @@ async fn a_batch_passes_on_credit_and_the_next_send_after_the_named_time() {
     assert_eq!(answer.ext.get("queueOffset"), Some("60"));
     let quotas = seen_by(&broker, "operator").await;
     assert_eq!((quotas[0].used, quotas[0].limited), (61, 1));
-    // The bodies, and the properties beyond the free ones.
+    // 60 bodies of 5 bytes and one of 1, and the properties beyond the 512 bytes that are free.
     assert!((1301..1320).contains(&quotas[1].used), "{quotas:?}");
     broker.stop().await;
 }
@@ -154,15 +158,20 @@ async fn a_batch_passes_on_credit_and_the_next_send_after_the_named_time() {
 async fn every_kind_of_send_is_limited_until_the_quota_is_raised_or_removed() {
     let broker = Harness::start(&[]).await;
     for relief in ["+send.bytes=9223372036854775807", "-send.bytes"] {
-        done(&broker, of_topic("T", "+send.bytes=1")).await;
-        let mut invalid = long("T");
+        done(&broker, set_topic_quota("T", "+send.bytes=1")).await;
+        let mut invalid = long_send("T");
+        // "e" is the queue id. An invalid send must not use up the quota.
         invalid.ext.set("e", "99");
         assert_eq!(broker.call(invalid).await.code, response::SYSTEM_ERROR);
-        done(&broker, long("T")).await;
+        done(&broker, long_send("T")).await;
         let dropped = first_quota(&broker).await.dropped;
-        broker.client.oneway(&broker.addr, long("T")).await.unwrap();
+        broker
+            .client
+            .oneway(&broker.addr, long_send("T"))
+            .await
+            .unwrap();
         for send in [
-            long("T"),
+            long_send("T"),
             batch_of(2),
             send_request("T", &[("DELAY", "1")], "x"),
             send_request("T", &[("TIMER_DELAY_MS", "60000")], "x"),
@@ -172,9 +181,9 @@ async fn every_kind_of_send_is_limited_until_the_quota_is_raised_or_removed() {
             assert_limited(&broker.call(send).await, "send.bytes=1");
         }
         assert_eq!(first_quota(&broker).await.dropped, dropped + 1);
-        done(&broker, long("Other")).await;
-        done(&broker, of_topic("T", relief)).await;
-        done(&broker, long("T")).await;
+        done(&broker, long_send("Other")).await;
+        done(&broker, set_topic_quota("T", relief)).await;
+        done(&broker, long_send("T")).await;
     }
     broker.broker.settle().await;
     assert_eq!(broker.messages("T", 0).await.len(), 4);
@@ -186,15 +195,15 @@ async fn every_kind_of_send_is_limited_until_the_quota_is_raised_or_removed() {
 async fn a_send_that_follows_a_refused_one_is_refused_until_its_producer_resumes() {
     let broker = Harness::start(&[]).await;
     let flagged = |flag| {
-        let mut send = long("T");
+        let mut send = long_send("T");
         send.flag = flag;
         send
     };
-    done(&broker, of_topic("T", "+send.bytes=1")).await;
+    done(&broker, set_topic_quota("T", "+send.bytes=1")).await;
     done(&broker, flagged(FLAG_FOLLOWS)).await;
-    assert_limited(&broker.call(long("T")).await, "topic T");
-    done(&broker, of_topic("T", "-send.bytes")).await;
-    done(&broker, long("T")).await;
+    assert_limited(&broker.call(long_send("T")).await, "topic T");
+    done(&broker, set_topic_quota("T", "-send.bytes")).await;
+    done(&broker, long_send("T")).await;
     assert_limited(&broker.call(flagged(FLAG_FOLLOWS)).await, "in 1 ms");
     done(&broker, flagged(FLAG_RESUMES)).await;
     done(&broker, flagged(FLAG_FOLLOWS)).await;
@@ -203,31 +212,40 @@ async fn a_send_that_follows_a_refused_one_is_refused_until_its_producer_resumes
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_keys_values_and_owners_are_refused_by_name() {
-    let broker = guarded(&[]).await;
+    let broker = with_access_control(&[]).await;
     let mut cases = vec![
-        (of_topic("T", "+send.rat=5"), "send.rat is not supported"),
         (
-            of_topic("T", "+consume.rate=5"),
+            set_topic_quota("T", "+send.rat=5"),
+            "send.rat is not supported",
+        ),
+        (
+            set_topic_quota("T", "+consume.rate=5"),
             "consume.rate is not supported",
         ),
-        (of_topic("%RETRY%G", "+send.rate=5"), "never limited"),
-        (of_group("+send.rate", "5"), "send.rate is not supported"),
+        (set_topic_quota("%RETRY%G", "+send.rate=5"), "never limited"),
         (
-            of_account("flooding", "+send.rate=5,+sendbytes=5"),
+            set_group_quota("+send.rate", "5"),
+            "send.rate is not supported",
+        ),
+        (
+            set_account_quota("flooding", "+send.rate=5,+sendbytes=5"),
             "sendbytes is not supported",
         ),
         (
-            of_account("flooding", "-send.rate"),
+            set_account_quota("flooding", "-send.rate"),
             "the account does not have it",
         ),
-        (of_account("flooding", ","), "no change"),
-        (of_account("floding", "+send.rate=5"), "no account floding"),
+        (set_account_quota("flooding", ","), "no change"),
+        (
+            set_account_quota("floding", "+send.rate=5"),
+            "no account floding",
+        ),
     ];
     for value in ["0", "-1", "1.5", "10k", "9223372036854775808"] {
-        cases.push((of_topic("T", &format!("+send.bytes={value}")), value));
-        cases.push((of_group("+consume.rate", value), value));
+        cases.push((set_topic_quota("T", &format!("+send.bytes={value}")), value));
+        cases.push((set_group_quota("+consume.rate", value), value));
         cases.push((
-            of_account("flooding", &format!("+send.rate={value}")),
+            set_account_quota("flooding", &format!("+send.rate={value}")),
             value,
         ));
     }
@@ -245,24 +263,24 @@ async fn wrong_keys_values_and_owners_are_refused_by_name() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_account_is_limited_in_all_topics_but_can_finish_its_messages() {
-    let broker = guarded(&["brokerName=broker-a"]).await;
+    let broker = with_access_control(&["brokerName=broker-a"]).await;
     let call = |request| broker.call(by("flooding", request));
     let half = Half::of(&call(send_request("T", &HALF, "x")).await);
     done(
         &broker,
-        of_account("flooding", "+send.bytes=1,+consume.rate=1"),
+        set_account_quota("flooding", "+send.bytes=1,+consume.rate=1"),
     )
     .await;
-    assert_eq!(call(long("T")).await.code, 0);
+    assert_eq!(call(long_send("T")).await.code, 0);
     for send in [
-        long("T"),
+        long_send("T"),
         send_request("New", &[], "x"),
-        long("T").with_ext(FOR_ACCOUNT, "neighbour"),
+        long_send("T").with_ext(FOR_ACCOUNT, "neighbour"),
     ] {
         assert_limited(&call(send).await, "account flooding");
     }
     assert!(!broker.broker.topics.contains("New"));
-    done(&broker, by("neighbour", long("T"))).await;
+    done(&broker, by("neighbour", long_send("T"))).await;
 
     let stored = newest(&broker, "T").await.start;
     assert_eq!(
@@ -285,14 +303,14 @@ async fn an_account_is_limited_in_all_topics_but_can_finish_its_messages() {
         batch(("G", "T"), (receipt.pop_time, receipt.revive_qid), &[0]),
         commit("H", "T", 1),
         send_back(stored),
-        long("%RETRY%G"),
+        long_send("%RETRY%G"),
         transactions::end(&half, "PG", TRANSACTION_COMMIT),
     ] {
         done(&broker, by("flooding", request)).await;
     }
     assert_eq!(first_quota(&broker).await.used, LONG as i64);
 
-    done(&broker, of_topic("Hidden", "+send.rate=5")).await;
+    done(&broker, set_topic_quota("Hidden", "+send.rate=5")).await;
     assert_eq!(seen_by(&broker, "flooding").await.len(), 3);
     assert_eq!(seen_by(&broker, "neighbour").await, []);
     broker.stop().await;
@@ -301,18 +319,21 @@ async fn an_account_is_limited_in_all_topics_but_can_finish_its_messages() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quotas_survive_a_handover_a_crash_and_a_restart_and_a_forwarded_send_counts_once() {
     let (_server, name_server) = NameServer::default().start();
-    let former = guarded(&[&name_server]).await;
-    done(&former, of_topic("T", "+send.rate=1000")).await;
-    done(&former, of_group("+consume.rate", "7")).await;
-    done(&former, of_account("flooding", "+send.bytes=1")).await;
-    done(&former, by("flooding", long("T"))).await;
-    let master = guarded(&[SLAVE[0], SLAVE[1], &name_server]).await;
+    let former = with_access_control(&[&name_server]).await;
+    done(&former, set_topic_quota("T", "+send.rate=1000")).await;
+    done(&former, set_group_quota("+consume.rate", "7")).await;
+    done(&former, set_account_quota("flooding", "+send.bytes=1")).await;
+    done(&former, by("flooding", long_send("T"))).await;
+    let master = with_access_control(&[SLAVE[0], SLAVE[1], &name_server]).await;
     in_sync(&former, 1).await;
     let elect = Command::request_with(request::ELECT_MASTER, &ElectMasterRequest { force: false });
     done(&master, by("operator", elect)).await;
-    done(&former, by("flooding", long("T"))).await;
+    done(&former, by("flooding", long_send("T"))).await;
     let refused = former
-        .call(by("flooding", long("T").with_ext(FOR_ACCOUNT, "neighbour")))
+        .call(by(
+            "flooding",
+            long_send("T").with_ext(FOR_ACCOUNT, "neighbour"),
+        ))
         .await;
     assert_limited(&refused, "account flooding");
     assert!(refused.ext.contains(FORWARDED));
@@ -334,7 +355,7 @@ async fn quotas_survive_a_handover_a_crash_and_a_restart_and_a_forwarded_send_co
 async fn pulls_and_receives_are_shortened_and_held_and_skip_nothing() {
     let broker = Harness::start(&[]).await;
     done(&broker, batch_of(60)).await;
-    done(&broker, of_group("+consume.rate", "50")).await;
+    done(&broker, set_group_quota("+consume.rate", "50")).await;
     broker.broker.settle().await;
     let receive = |_| {
         pop(
@@ -361,7 +382,8 @@ async fn pulls_and_receives_are_shortened_and_held_and_skip_nothing() {
             );
         }
         assert_eq!(offsets, Vec::from_iter(0..60));
-        // The burst and the last answer need no time.
+        // At 50 a second, each answer has 5 messages. The burst of 250 ms and the last answer need no time, so about 42
+        // of the 60 messages do.
         assert!(begun.elapsed() >= Duration::from_millis(840));
     }
     // What a filter drops does not count.
@@ -376,7 +398,7 @@ async fn a_held_pull_keeps_its_offset_when_its_time_is_over_and_notices_a_remove
     const PULLS: usize = 100;
     let broker = Harness::start(&[]).await;
     done(&broker, batch_of(5)).await;
-    done(&broker, of_group("+consume.rate", "1")).await;
+    done(&broker, set_group_quota("+consume.rate", "1")).await;
     broker.broker.settle().await;
     let connection = broker.client.connect(&broker.addr).await.unwrap();
     let start_all = |request: Command| {
@@ -395,6 +417,7 @@ async fn a_held_pull_keeps_its_offset_when_its_time_is_over_and_notices_a_remove
 
     let before = first_quota(&broker).await.limited;
     let mut long_poll = pull(2);
+    // The flags `SUSPEND` and `SUBSCRIPTION`.
     long_poll.ext.set("sysFlag", "6");
     long_poll.ext.set("suspendTimeoutMillis", "600000");
     let calls = start_all(long_poll);
@@ -402,7 +425,7 @@ async fn a_held_pull_keeps_its_offset_when_its_time_is_over_and_notices_a_remove
         first_quota(&broker).await.limited > before
     })
     .await;
-    done(&broker, of_group("-consume.rate", "")).await;
+    done(&broker, set_group_quota("-consume.rate", "")).await;
     for call in calls {
         assert_eq!(call.await.unwrap().code, response::SUCCESS);
     }

@@ -18,7 +18,7 @@ use minimq_testkit::wait::until_async;
 use super::journal::{commit, delete_topic, done, send_back, set_group};
 use super::replication::end;
 use super::support::{Harness, consumer, new_client, records, send_request};
-use super::timers::{RETENTION, Time, clean, fill};
+use super::timers::{DAY, RETENTION, Time, clean, fill};
 
 /// Asks for up to 32 messages from the beginning, hides them for 1 s and does not wait, unless `fields` say otherwise.
 pub(super) fn pop(group: &str, topic: &str, fields: &[(&str, &str)]) -> Command {
@@ -50,12 +50,14 @@ pub(super) fn ack(group: &str, offset: i64, handle: &str) -> Command {
         .with_ext("extraInfo", handle)
 }
 
+/// Changes the invisible time of a message in queue 0 of T.
 pub(super) fn change(group: &str, offset: i64, handle: &str, ms: i64) -> Command {
     let mut request = ack(group, offset, handle).with_ext("invisibleTime", &ms.to_string());
     request.code = request::CHANGE_MESSAGE_INVISIBLETIME;
     request
 }
 
+/// Acknowledges several messages of one delivery.
 pub(super) fn batch(
     (group, topic): (&str, &str),
     (pop_time, revive_qid): (i64, i32),
@@ -95,6 +97,7 @@ impl Got {
         self.change(0).with_ext("outcome", "reject")
     }
 
+    /// Points a request at the topic and the queue of this message.
     fn about(&self, mut request: Command) -> Command {
         request.ext.set("topic", self.message.topic());
         request
@@ -190,6 +193,7 @@ impl Scene {
         got(&self.broker.call(pop("G", "T", fields)).await)
     }
 
+    /// Asserts that a request succeeds, and that its handle is not stale.
     async fn done(&self, request: Command) {
         let answer = self.broker.call(request).await;
         assert_eq!(
@@ -200,6 +204,7 @@ impl Scene {
         );
     }
 
+    /// Creates or changes G with these JSON fields.
     async fn group(&self, fields: &str) {
         let body = format!(r#"{{"groupName":"G",{fields}}}"#);
         self.done(Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).with_body(body))
@@ -285,7 +290,8 @@ async fn what_is_not_acknowledged_comes_again_at_its_time_also_after_a_crash() {
         (texts(&scene.at(5000, &[]).await), scene.offset()),
         (vec![], Some(2))
     );
-    // It is late, and from before the change, but it is the same delivery.
+    // This acknowledgement comes after the invisible time, with the handle from before the change. It still counts,
+    // because the message has not been delivered again.
     scene.time.manual.set_ms(scene.time.start + 9000);
     scene.done(first[2].ack()).await;
     assert_eq!(
@@ -303,28 +309,53 @@ async fn stale_foreign_and_damaged_handles_get_a_clear_answer_and_change_nothing
     scene.done(second[1].ack()).await;
     let handle = &second[0].handle;
     for (request, code, named) in [
-        (first[0].ack(), 0, "handed out again"),
+        (first[0].ack(), response::SUCCESS, "handed out again"),
         (first[0].change(0), response::NO_MESSAGE, "handed out again"),
         (second[1].change(0), response::NO_MESSAGE, "is acknowledged"),
-        (ack("Other", 0, handle), 13, "not one of group Other"),
+        (
+            ack("Other", 0, handle),
+            response::MESSAGE_ILLEGAL,
+            "not one of group Other",
+        ),
         (
             ack("G", 0, &handle.replace("broker-a", "broker-b")),
-            13,
+            response::MESSAGE_ILLEGAL,
             "not one of broker-a",
         ),
-        (ack("G", 1, handle), 13, "another message"),
-        (ack("G", 0, &handle[..10]), 13, "damaged"),
         (
+            ack("G", 1, handle),
+            response::MESSAGE_ILLEGAL,
+            "another message",
+        ),
+        (
+            ack("G", 0, &handle[..10]),
+            response::MESSAGE_ILLEGAL,
+            "damaged",
+        ),
+        (
+            // A handle ends with its offset, so this one is for offset 7.
             ack("G", 7, &format!("{}7", handle.strip_suffix('0').unwrap())),
             response::NO_MESSAGE,
             "not in flight",
         ),
-        (second[0].change(1 << 40), 29, "invisibleTime"),
-        (pop("G", "T", &[("maxMsgNums", "33")]), 29, "maxMsgNums"),
-        (pop("G", "T", &[("queueId", "1")]), 29, "1 queues"),
+        (
+            second[0].change(1 << 40),
+            response::INVALID_PARAMETER,
+            "invisibleTime",
+        ),
+        (
+            pop("G", "T", &[("maxMsgNums", "33")]),
+            response::INVALID_PARAMETER,
+            "maxMsgNums",
+        ),
+        (
+            pop("G", "T", &[("queueId", "1")]),
+            response::INVALID_PARAMETER,
+            "1 queues",
+        ),
         (
             pop("G", "T", &[("expType", "SQL92"), ("exp", "a >")]),
-            23,
+            response::SUBSCRIPTION_PARSE_FAILED,
             "parse",
         ),
     ] {
@@ -424,6 +455,7 @@ async fn retries_follow_the_policy_and_the_last_attempt_makes_a_dead_letter() {
     }
     let second = scene.at(2003, &[]).await;
     assert_eq!(texts(&second), ["a1", "b2"]);
+    // The second retry waits three times as long as the first: 6 s.
     scene.done(fail(&second[0])).await;
     assert_eq!(texts(&scene.at(8003, &[]).await), NONE);
     let third = scene.at(8004, &[]).await;
@@ -609,7 +641,7 @@ async fn a_group_changes_between_pulling_and_receiving_and_is_reset() {
 async fn a_message_in_flight_that_retention_deletes_no_longer_holds_the_offset() {
     let scene = Scene::with(&RETENTION, &["a"]).await;
     assert_eq!(texts(&scene.at(0, &[]).await), ["a0"]);
-    let (written, later) = (end(&scene.broker), 4 * 86_400_000);
+    let (written, later) = (end(&scene.broker), 4 * DAY);
     fill(&scene.broker).await;
     scene.time.manual.set_ms(scene.time.start + later);
     clean(&scene.broker, written).await;
@@ -645,6 +677,7 @@ async fn long_and_similar_names_keep_their_own_retries() {
 const RETRY: &str = "%RETRY%G";
 
 impl Scene {
+    /// What G gets from a topic now.
     async fn of(&self, topic: &str, fields: &[(&str, &str)]) -> Vec<Got> {
         got(&self.broker.call(pop("G", topic, fields)).await)
     }
@@ -786,7 +819,7 @@ async fn a_retry_of_a_topic_that_nobody_asks_for_counts_until_it_expires() {
     );
     let written = end(&scene.broker);
     fill(&scene.broker).await;
-    scene.time.manual.set_ms(scene.time.start + 4 * 86_400_000);
+    scene.time.manual.set_ms(scene.time.start + 4 * DAY);
     clean(&scene.broker, written).await;
     assert_eq!(
         (texts(&scene.of("T", &[]).await), scene.lag().await),

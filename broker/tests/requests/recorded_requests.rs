@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use bytes::Bytes;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::message::MessageView;
 use minimq_protocol::{Command, frame};
 use tokio::io::AsyncWriteExt;
@@ -14,7 +15,7 @@ use super::support::wire::*;
 
 /// Why a recorded request is not replayed here.
 fn left_out(entry: &serde_json::Value) -> Option<&'static str> {
-    let code = entry["requestCode"].as_i64().unwrap();
+    let code = entry["requestCode"].as_i64().unwrap() as i32;
     let to = entry["to"].as_str().unwrap();
     if entry["direction"] != "request" {
         Some("an answer")
@@ -22,7 +23,9 @@ fn left_out(entry: &serde_json::Value) -> Option<&'static str> {
         Some("for the name server, a filter server or a client")
     } else if to.starts_with("broker-c") {
         Some("signed: replayed below, against the accounts it was signed for")
-    } else if code == 307 || code == 309 {
+    } else if code == request::GET_CONSUMER_RUNNING_INFO
+        || code == request::CONSUME_MESSAGE_DIRECTLY
+    {
         Some("passed on to a client that has to answer: replayed below, with such a client")
     } else {
         None
@@ -33,30 +36,54 @@ fn left_out(entry: &serde_json::Value) -> Option<&'static str> {
 fn state_dependent(code: i32) -> bool {
     match code {
         // The request names a member, offset, message, subscription or expression that may or may not exist here.
-        11 | 12 | 14 | 36 | 37 | 38 | 203 | 204 | 222 | 223 | 323 | 324 | 325 => true,
+        request::PULL_MESSAGE
+        | request::QUERY_MESSAGE
+        | request::QUERY_CONSUMER_OFFSET
+        | request::CONSUMER_SEND_MSG_BACK
+        | request::END_TRANSACTION
+        | request::GET_CONSUMER_LIST_BY_GROUP
+        | request::GET_CONSUMER_CONNECTION_LIST
+        | request::GET_PRODUCER_CONNECTION_LIST
+        | request::INVOKE_BROKER_TO_RESET_OFFSET
+        | request::INVOKE_BROKER_TO_GET_CONSUMER_STATUS
+        | request::RESUME_CHECK_HALF_MESSAGE
+        | request::SEND_REPLY_MESSAGE
+        | request::SEND_REPLY_MESSAGE_V2 => true,
         // Brokers of 4.9.8 refuse this request. Ours accepts it, like those of 4.2.
-        301 => true,
+        request::REGISTER_FILTER_SERVER => true,
         _ => false,
     }
 }
 
 /// The request names something that only existed during the recording, such as a half message or a client. Here it may
 /// be refused.
-fn refused_here(answer: &Command, code: i64) -> bool {
-    matches!(code, 37 | 323 | 324 | 325) && answer.code == 1 && !answer.remark().is_empty()
+fn refused_here(answer: &Command, code: i32) -> bool {
+    matches!(
+        code,
+        request::END_TRANSACTION
+            | request::RESUME_CHECK_HALF_MESSAGE
+            | request::SEND_REPLY_MESSAGE
+            | request::SEND_REPLY_MESSAGE_V2
+    ) && answer.code == response::SYSTEM_ERROR
+        && !answer.remark().is_empty()
 }
 
 /// Requests that register members come first, and those that delete something last.
 fn phase(entry: &serde_json::Value) -> u8 {
-    match entry["requestCode"].as_i64() {
-        Some(34) => 0,
-        Some(17 | 200) => 1,
-        Some(10 | 310 | 320) => 2,
-        Some(35 | 207 | 215) => 4,
+    match entry["requestCode"].as_i64().map(|code| code as i32) {
+        Some(request::HEART_BEAT) => 0,
+        Some(request::UPDATE_AND_CREATE_TOPIC | request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP) => 1,
+        Some(request::SEND_MESSAGE | request::SEND_MESSAGE_V2 | request::SEND_BATCH_MESSAGE) => 2,
+        Some(
+            request::UNREGISTER_CLIENT
+            | request::DELETE_SUBSCRIPTIONGROUP
+            | request::DELETE_TOPIC_IN_BROKER,
+        ) => 4,
         _ => 3,
     }
 }
 
+/// An answer's code, and the sorted names of its fields.
 type Shape = (i32, Vec<String>);
 
 fn names(answer: &Command) -> Vec<String> {
@@ -118,14 +145,15 @@ async fn recorded_requests_get_answers_with_the_recorded_fields() {
         let bytes = frame_bytes(file);
         let request = frame::parse(bytes.clone()).unwrap();
         let mut own = broker.connect().await;
-        let wire = if request.code == 34 {
+        let wire = if request.code == request::HEART_BEAT {
             &mut members
         } else {
             &mut own
         };
         wire.stream.write_all(&bytes).await.unwrap();
         replayed += 1;
-        let undecided = request.code == 37 && request.ext.get("commitOrRollback") == Some("0");
+        let undecided = request.code == request::END_TRANSACTION
+            && request.ext.get("commitOrRollback") == Some("0");
         if request.is_oneway() || undecided {
             // If the next request on the connection is answered first, the broker has accepted this one without
             // answering.
@@ -147,7 +175,7 @@ async fn recorded_requests_get_answers_with_the_recorded_fields() {
         if answer.serialize != request.serialize {
             faults.push(format!("{file}: the answer has another encoding"));
         }
-        if !recorded[&code].contains(&shape) && !refused_here(&answer, code) {
+        if !recorded[&code].contains(&shape) && !refused_here(&answer, code as i32) {
             faults.push(format!("{file}: answered {shape:?} {:?}", answer.remark()));
         }
         let same = answered.get(&(code, entry["extFields"].to_string()));
@@ -200,9 +228,17 @@ async fn recorded_signatures_are_accepted_and_forged_ones_refused() {
         })
         .collect();
     // In the recorded order, first with one header encoding and then with the other: topic, sends, pull, accounts.
-    let order = [17, 310, 11, 50, 51, 52, 53];
+    let order = [
+        request::UPDATE_AND_CREATE_TOPIC,
+        request::SEND_MESSAGE_V2,
+        request::PULL_MESSAGE,
+        request::UPDATE_AND_CREATE_ACL_CONFIG,
+        request::DELETE_ACL_CONFIG,
+        request::GET_BROKER_CLUSTER_ACL_INFO,
+        request::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG,
+    ];
     signed.sort_by_key(|entry| {
-        let code = entry["requestCode"].as_i64().unwrap();
+        let code = entry["requestCode"].as_i64().unwrap() as i32;
         let place = order.iter().position(|known| *known == code);
         (
             entry["serializeType"].to_string(),
@@ -217,19 +253,24 @@ async fn recorded_signatures_are_accepted_and_forged_ones_refused() {
         forged.ext.set("forged", "1");
         let mut wire = broker.connect().await;
         let answer = wire.call(&forged).await;
-        has_code(&answer, 1);
+        has_code(&answer, response::SYSTEM_ERROR);
         assert!(answer.remark().contains("Check signature failed"), "{file}");
 
         wire.stream.write_all(&frame_bytes(file)).await.unwrap();
         let answer = wire.answer(request.opaque).await;
-        let short_key = request.code == 50 && request.ext.get("accessKey") == Some("x");
+        let short_key = request.code == request::UPDATE_AND_CREATE_ACL_CONFIG
+            && request.ext.get("accessKey") == Some("x");
         let expected: &[i32] = match request.code {
-            50 if short_key => &[209],
+            request::UPDATE_AND_CREATE_ACL_CONFIG if short_key => {
+                &[response::UPDATE_AND_CREATE_ACL_CONFIG_FAILED]
+            }
             // This request was signed with a wrong secret key, and refused.
-            310 if request.ext.get("a") == Some("PGacl2") => &[1],
+            request::SEND_MESSAGE_V2 if request.ext.get("a") == Some("PGacl2") => {
+                &[response::SYSTEM_ERROR]
+            }
             // Only one of the two recordings has a message in the queue of this pull.
-            11 => &[0, 19],
-            _ => &[0],
+            request::PULL_MESSAGE => &[response::SUCCESS, response::PULL_NOT_FOUND],
+            _ => &[response::SUCCESS],
         };
         assert!(
             expected.contains(&answer.code),
@@ -285,7 +326,7 @@ async fn recorded_calls_reach_the_client_and_its_answers_are_returned() {
             )))
             .unwrap();
             assert_eq!(names(&passed_on), names(&recorded), "{name} {serialize}");
-            if request.code == 309 {
+            if request.code == request::CONSUME_MESSAGE_DIRECTLY {
                 let message = MessageView::parse(passed_on.body.clone()).unwrap();
                 assert_eq!(message.body(), b"the message");
                 assert_eq!(passed_on.ext.get("brokerName"), Some("b0"));
@@ -304,9 +345,10 @@ async fn recorded_calls_reach_the_client_and_its_answers_are_returned() {
         }
     }
     let of_these = |e: &&serde_json::Value| {
-        let code = e["requestCode"].as_i64();
+        let code = e["requestCode"].as_i64().map(|code| code as i32);
         e["direction"] == "request"
-            && (code == Some(307) || code == Some(309))
+            && (code == Some(request::GET_CONSUMER_RUNNING_INFO)
+                || code == Some(request::CONSUME_MESSAGE_DIRECTLY))
             && e["client"] != "broker"
     };
     assert_eq!(

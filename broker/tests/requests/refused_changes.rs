@@ -22,7 +22,7 @@ use super::promotion::{elect, texts};
 use super::replication::{FILES, NameServer, SLAVE, has_all};
 use super::support::{Harness, consumer};
 
-async fn refused(broker: &Harness, request: Command, words: &str) {
+async fn assert_refused(broker: &Harness, request: Command, words: &str) {
     let answer = broker.call(request).await;
     assert!(
         answer.code != 0 && answer.remark().contains(words),
@@ -94,6 +94,7 @@ async fn commits_that_reach_a_slave_by_an_old_route_do_not_count_after_a_handove
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slave_without_its_master_keeps_commits_that_go_forward_within_the_queue() {
     let (_server, name_server) = NameServer::default().start();
+    // Each group has the offset 5 of 9. The columns are its commit at the slave, and the offset that it has then.
     let commits = [("Back", 1, 5), ("Forward", 7, 7), ("Beyond", 20, 9)];
     let (master, slave) = pair(&name_server, &commits.map(|(group, ..)| group)).await;
     master.stop().await;
@@ -118,7 +119,7 @@ async fn a_slave_does_not_turn_a_stored_offset_beyond_the_end_into_the_end() {
     master.stop().await;
     until_async("the loss", async || slave.broker.master.trouble().is_some()).await;
     commit_one_way(&slave, "G", 1000).await;
-    // As a new master corrects it before it adopts what was committed here.
+    // A new master corrects such an offset like this, before it adopts the commits that it got as a slave.
     slave.broker.offsets.commit("G", "T", 0, 0);
     assert_eq!(elect(&slave, false).await.code, 0);
     assert_eq!(offset(&slave, "G").await, 0);
@@ -173,7 +174,7 @@ async fn a_list_that_would_be_over_a_limit_sets_none_of_its_items() {
             "maxGroups",
         ),
     ] {
-        refused(
+        assert_refused(
             &broker,
             Command::request(code).with_body(list.to_string()),
             key,
@@ -193,7 +194,7 @@ async fn a_clone_that_would_be_over_the_limit_copies_no_topic() {
     }
     // Groups that the broker does not have may use a tenth of the limit.
     let clone = Command::request(request::CLONE_GROUP_OFFSET).with_ext("srcGroup", "G");
-    refused(
+    assert_refused(
         &broker,
         clone.with_ext("destGroup", "H").with_ext("offline", "true"),
         "maxOffsets",
@@ -213,6 +214,7 @@ async fn a_move_that_a_member_cannot_follow_makes_no_dead_letter_and_keeps_the_o
     member.consumer_data_set[0].consume_type =
         Some(minimq_protocol::body::ConsumeType::ConsumePassively);
     let mut beat = Command::request(request::HEART_BEAT).with_body(member.to_wire());
+    // A client of this version is too old to follow a move.
     beat.version = 1;
     done(&broker, beat).await;
     let header = MoveQueueOffsetRequest {
@@ -223,7 +225,7 @@ async fn a_move_that_a_member_cannot_follow_makes_no_dead_letter_and_keeps_the_o
         to: 1,
         dead_letter: true,
     };
-    refused(
+    assert_refused(
         &broker,
         Command::request_with(request::MOVE_QUEUE_OFFSET, &header),
         "version=1",
@@ -248,7 +250,7 @@ async fn requests_that_the_journal_has_no_room_for_change_nothing() {
     let list = (0..5000).map(|number| json!({ "groupName": format!("G{number}") }));
     let list = json!({ "groupConfigList": list.collect::<Vec<_>>() }).to_string();
     let list = Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST).with_body(list);
-    refused(&broker, list, "only a part of the request is done").await;
+    assert_refused(&broker, list, "only a part of the request is done").await;
     let mut acknowledged = None;
     for to in 0.. {
         if broker.call(commit("G", "T", to)).await.code != 0 {

@@ -10,7 +10,8 @@ use super::adoption::backup_of;
 use super::members::until_copied;
 use super::*;
 
-const YEARS: i64 = 730 * DAY;
+const TWO_YEARS: i64 = 730 * DAY;
+/// Keeps log files for three days, instead of letting them expire at once.
 const LOCAL: &str = "fileReservedTime=72";
 
 async fn is_suspended(broker: &Harness) -> bool {
@@ -21,7 +22,8 @@ async fn is_suspended(broker: &Harness) -> bool {
         .is_some_and(|trouble| trouble.contains("expiry is suspended"))
 }
 
-/// Returns when the archiver has looked at the age of every segment of T. Its round takes the topics by name.
+/// Waits until the archiver has looked at the age of every segment of T. A round takes the topics in the order of their
+/// names, so the upload and the deletion of a topic Z show that it has passed T.
 pub(super) async fn expiry_round(site: &Site, broker: &Harness) {
     let has_objects = || site.segments().iter().any(|name| name.contains("/Z/"));
     done(broker, set_topic("Z", MONTH)).await;
@@ -40,6 +42,7 @@ async fn without_corrections(site: &Site, broker: Harness) -> Harness {
     broker.restart_after(forget).await
 }
 
+/// Runs the cleaner once, and returns whether it has deleted a log file or wants to.
 pub(super) fn is_a_log_file_due(broker: &Harness) -> bool {
     let cleaner = broker.broker.store.cleaner();
     cleaner.clean_now();
@@ -51,13 +54,13 @@ pub(super) fn is_a_log_file_due(broker: &Harness) -> bool {
 async fn a_step_suspends_expiry_in_the_archive_until_it_is_undone() {
     let site = Site::new();
     let broker = site.broker_with_archive(&[]).await;
-    site.time.manual.step_ms(YEARS);
+    site.time.manual.step_ms(TWO_YEARS);
     assert!(is_suspended(&broker).await);
     send(&broker, 3..4).await;
     let broker = broker.restart().await;
     assert!(is_suspended(&broker).await);
     expiry_round(&site, &broker).await;
-    site.time.manual.step_ms(-YEARS);
+    site.time.manual.step_ms(-TWO_YEARS);
     assert!(!is_suspended(&broker).await);
     assert_eq!(numbers(&broker, "T").await, [0, 1, 2, 3]);
 
@@ -93,6 +96,7 @@ async fn a_step_that_stays_is_no_age_for_messages_or_log_files() {
         assert!(!is_a_log_file_due(&broker));
         assert_eq!(numbers(&broker, "T").await, [0, 1]);
 
+        // Expiry resumes an hour after a step that stays.
         site.pass_hours(1);
         let broker = broker.restart().await;
         assert!(!is_suspended(&broker).await && !is_a_log_file_due(&broker));
@@ -126,9 +130,9 @@ async fn messages_that_a_clock_behind_has_dated_live_their_time_also_after_a_fai
     pass_hours(2);
     send_to_both(1..2).await;
     pass_hours(3);
-    sites[0].time.manual.step_ms(-YEARS);
+    sites[0].time.manual.step_ms(-TWO_YEARS);
     assert!(send_to_both(2..6).await);
-    sites[0].time.manual.step_ms(YEARS);
+    sites[0].time.manual.step_ms(TWO_YEARS);
     assert!(!send_to_both(6..7).await);
     pass_hours(6);
     assert_eq!(numbers(&master, "T").await, Vec::from_iter(1..7));
@@ -150,7 +154,7 @@ async fn a_log_file_from_the_future_goes_with_the_next_one() {
         .folder
         .path()
         .join(format!("store/commitlog/{:020}", 0));
-    let future = std::time::SystemTime::now() + Duration::from_millis(YEARS as u64);
+    let future = std::time::SystemTime::now() + Duration::from_millis(TWO_YEARS as u64);
     std::fs::File::open(first)
         .unwrap()
         .set_modified(future)
@@ -169,9 +173,9 @@ async fn without_corrections_early_dates_do_not_remove_the_segments_before_them(
         send(&broker, number..number + 1).await;
         until_archived(&broker, number + 1).await;
     }
-    site.time.manual.step_ms(-YEARS);
+    site.time.manual.step_ms(-TWO_YEARS);
     send(&broker, 2..6).await;
-    site.time.manual.step_ms(YEARS);
+    site.time.manual.step_ms(TWO_YEARS);
     send(&broker, 6..7).await;
     let broker = without_corrections(&site, broker).await;
     site.pass_hours(400);
@@ -181,6 +185,7 @@ async fn without_corrections_early_dates_do_not_remove_the_segments_before_them(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_corrections_expiry_stops_at_young_messages_before_early_dates() {
+    // The numbers of messages that are sent five hours apart, before the clock is set back.
     for (old, young) in [(1, 1), (40, 6)] {
         let site = Site::new();
         let broker = site.broker(&[LOCAL]).await;
@@ -188,9 +193,9 @@ async fn without_corrections_expiry_stops_at_young_messages_before_early_dates()
         send(&broker, 0..old).await;
         site.pass_hours(5);
         send(&broker, old..old + young).await;
-        site.time.manual.step_ms(-YEARS);
+        site.time.manual.step_ms(-TWO_YEARS);
         send(&broker, old + young..99).await;
-        site.time.manual.step_ms(YEARS);
+        site.time.manual.step_ms(TWO_YEARS);
         send(&broker, 99..100).await;
         let broker = without_corrections(&site, broker).await;
         site.pass_hours(6);
@@ -209,7 +214,7 @@ async fn a_later_member_and_a_backup_have_the_corrections_of_the_master() {
     done(&master, set_topic("T", "+reserve.time=10")).await;
     send(&master, 0..2).await;
     fill(&master).await;
-    site.time.manual.step_ms(YEARS);
+    site.time.manual.step_ms(TWO_YEARS);
     assert!(is_suspended(&master).await);
     let before = newest(&master, JOURNAL_TOPIC).await;
     site.pass_hours(1);
@@ -229,7 +234,8 @@ async fn a_later_member_and_a_backup_have_the_corrections_of_the_master() {
     until_copied(&slave, &master).await;
     master.stop().await;
     assert_eq!(elect(&slave, true).await.code, 0);
-    // The time of the restored messages has started again, an hour after the step.
+    // The hours add up, and the other columns count the messages that are left. At the slave, the 10 hours count from
+    // the step. In the copy they count from the restore, an hour later.
     for (hours, at_slave, in_copy) in [(8, 2, 2), (2, 0, 2), (1, 0, 0)] {
         site.pass_hours(hours);
         assert_eq!(numbers(&slave, "T").await.len(), at_slave);

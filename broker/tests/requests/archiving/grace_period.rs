@@ -6,7 +6,7 @@ use minimq_protocol::body::ArchiveRecovery;
 use super::super::replication::{NameServer, SLAVE};
 use super::*;
 
-const DAY: &str = "archiveGraceMillis=86400000";
+const ONE_DAY_OF_GRACE: &str = "archiveGraceMillis=86400000";
 
 fn recover_request(hours: i64) -> Command {
     Command::request(request::RECOVER_EXPIRED_MESSAGES)
@@ -22,7 +22,9 @@ async fn recover(broker: &Harness, hours: i64) -> ArchiveRecovery {
 async fn expired_messages_come_back_at_all_members_once_their_time_covers_them() {
     let (_server, name_server) = NameServer::default().start();
     let site = Site::new();
-    let master = site.broker_with_archive(&[DAY, &name_server]).await;
+    let master = site
+        .broker_with_archive(&[ONE_DAY_OF_GRACE, &name_server])
+        .await;
     let slave = site.broker(&[SLAVE[0], SLAVE[1], &name_server]).await;
     send(&master, 3..5).await;
     until_archived(&master, 5).await;
@@ -53,7 +55,7 @@ async fn expired_messages_come_back_at_all_members_once_their_time_covers_them()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_purge_is_final_and_also_deletes_what_has_expired() {
     let site = Site::new();
-    let broker = site.broker(&[DAY]).await;
+    let broker = site.broker(&[ONE_DAY_OF_GRACE]).await;
     broker.create_topic("T", 1).await;
     send(&broker, 0..2).await;
     site.pass_hours(1);
@@ -80,6 +82,7 @@ async fn a_purge_is_final_and_also_deletes_what_has_expired() {
 async fn the_grace_period_counts_only_the_time_that_a_master_has_run() {
     let site = Site::new();
     let broker = site.broker_with_archive(&["archiveGraceMillis=3000"]).await;
+    // The manifest's line `expired END MS` says how much of the grace period has passed.
     let counted_ms = || {
         let note = site.note();
         let line = note.lines().find(|line| line.starts_with("expired "))?;

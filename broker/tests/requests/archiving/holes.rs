@@ -43,6 +43,7 @@ async fn readers_stop_at_any_hole_until_it_is_counted_and_its_object_can_return(
     for lost in 0..3 {
         let site = Site::new();
         let original = site.broker_with_three_segments(&[]).await;
+        // The manifest's line `queue ID FIRST NEXT` has the archived offsets.
         site.until_noted("queue 0 0 3").await;
         original.stop().await;
         let name = &site.segments()[lost as usize];
@@ -121,7 +122,7 @@ async fn an_adoption_gives_up_a_hole_that_no_reader_has_met() {
     let original = site.broker_with_three_segments(&[]).await;
     site.until_noted("queue 0 0 3").await;
     original.stop().await;
-    // The note names only the outer segments, so the restore does not list this one.
+    // The manifest names only the outer segments, so the restore does not list this one.
     site.objects.replace(&site.segments()[1], None);
     let (broker, _) = restored(&site, TemporaryFolder::new().unwrap(), &[]).await;
     assert_eq!(adopt(&broker).await.lost_messages, 1);
@@ -159,6 +160,9 @@ async fn only_our_own_objects_without_a_sole_copy_are_orphans() {
     broker.stop().await;
 }
 
+/// Makes the first of the seven segments 725 hours old and the second 715, while T keeps its messages for 720.
+const HOURS_UNTIL_ONLY_THE_FIRST_EXPIRES: u64 = 665;
+
 /// A broker whose topic T has the messages 0 to 6 in the archive only, each in its own segment and ten hours after the
 /// last.
 async fn broker_with_seven_segments(site: &Site) -> Harness {
@@ -175,6 +179,7 @@ async fn broker_with_seven_segments(site: &Site) -> Harness {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unlisted_hole_stops_readers_before_and_beside_a_counted_loss() {
+    // Message 3 is a counted loss. Then the segment of message `lost` disappears too, and readers stop at `stop`.
     for (lost, stop) in [(1, 1), (2, 2), (4, 3)] {
         let site = Site::new();
         let original = broker_with_seven_segments(&site).await;
@@ -205,7 +210,7 @@ async fn an_unlisted_hole_stops_readers_when_the_floor_reaches_it() {
     original.stop().await;
     site.objects.replace(&site.segments()[1], None);
     let (broker, _) = restored(&site, TemporaryFolder::new().unwrap(), &[]).await;
-    site.pass_hours(665);
+    site.pass_hours(HOURS_UNTIL_ONLY_THE_FIRST_EXPIRES);
     site.until_noted("floor-queue 0 1").await;
     assert_stops_at(&broker, 1).await;
     assert_eq!(adopt(&broker).await.lost_messages, 1);
@@ -220,7 +225,7 @@ async fn neither_an_expired_damaged_segment_nor_a_pause_in_archiving_leaves_a_ho
     site.objects
         .replace(&site.segments()[0], Some("damaged".into()));
     let broker = broker.restart().await;
-    site.pass_hours(665);
+    site.pass_hours(HOURS_UNTIL_ONLY_THE_FIRST_EXPIRES);
     until_archived(&broker, 6).await;
     assert_eq!(numbers(&broker, "T").await, [1, 2, 3, 4, 5, 6]);
 
@@ -300,16 +305,20 @@ async fn a_segment_whose_record_was_lost_returns_after_later_uploads_of_other_qu
 
 /// Restarts the broker with a repaired journal that lacks a segment. Its object is gone too, and the archive fails.
 async fn lose_object_and_record(site: &Site, broker: Harness, name: &str) -> Harness {
-    // A snapshot may have the segment's mark too.
-    let mark = u64::from_str_radix(name.rsplit('-').next().unwrap(), 16).unwrap();
-    let mark = [0, 7, 14, 21, 28].map(|shift| (mark >> shift) as u8 | 0x80);
+    // The name ends with the segment's upload id, which the journal writes as a varint. Every record that has the first
+    // five bytes of that varint gets damaged, because a snapshot may list the segment too.
+    let upload_id = u64::from_str_radix(name.rsplit('-').next().unwrap(), 16).unwrap();
+    let id_bytes = [0, 7, 14, 21, 28].map(|shift| (upload_id >> shift) as u8 | 0x80);
     broker.create_topic("Later", 1).await;
     let keys = broker.broker.config.to_arc();
     let lose_both = |config: &std::path::Path| {
         for file in std::fs::read_dir(config.with_file_name("commitlog")).unwrap() {
             let path = file.unwrap().path();
             let mut bytes = std::fs::read(&path).unwrap();
-            while let Some(at) = bytes.windows(mark.len()).position(|bytes| bytes == mark) {
+            while let Some(at) = bytes
+                .windows(id_bytes.len())
+                .position(|bytes| bytes == id_bytes)
+            {
                 bytes[at] ^= 1;
             }
             std::fs::write(path, bytes).unwrap();

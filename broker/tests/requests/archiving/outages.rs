@@ -62,7 +62,7 @@ async fn health_tells_of_a_stalled_archive_before_anything_is_due() {
     broker.stop().await;
 }
 
-/// Sends to T during an outage until the disk is full. Returns the number of messages in T.
+/// Starts a broker, and sends to T during an outage until the disk is full. Also returns the number of messages in T.
 async fn fill_disk(site: &mut Site, settings: &[&str]) -> (Harness, i64) {
     let disk = Arc::new(SimulatedDisk::new());
     disk.set_capacity(Some(1 << 20));
@@ -137,7 +137,8 @@ async fn with_drop_a_full_disk_loses_the_oldest_waiting_messages_and_counts_them
         status_of_t(&broker).await.waiting_messages == 0
     })
     .await;
-    clean(&broker, end(&broker) - 2 * 65_536).await;
+    let log_file_size = 65_536;
+    clean(&broker, end(&broker) - 2 * log_file_size).await;
     let lost = status_of_t(&broker).await.lost_messages;
     assert!((1..count / 2).contains(&lost), "{lost} of {count}");
     assert_eq!(
@@ -206,6 +207,7 @@ async fn a_note_is_written_again_if_the_archive_was_replaced_during_the_write() 
     let note = site.objects.object(NOTE);
 
     site.objects.set_for(NOTE, Condition::Stalled);
+    // Without its marker, the archive looks as if another one had taken its place.
     let unmount = async {
         until_async("the write", async || {
             site.objects.has_stalled().then_some(())

@@ -10,7 +10,7 @@ use super::adoption::{adopt, backup_of};
 use super::*;
 
 /// Returns what the command prints.
-fn run(site: &Site, folder: &TemporaryFolder) -> Result<String, String> {
+fn run_restore(site: &Site, folder: &TemporaryFolder) -> Result<String, String> {
     let environment = &site.time.environment;
     let config = Harness::configure(environment.clone(), folder, &EAGER)
         .keys
@@ -24,12 +24,13 @@ fn run(site: &Site, folder: &TemporaryFolder) -> Result<String, String> {
         .map_err(|error| error.to_string())
 }
 
+/// Restores the archive into `folder`, and starts a broker there. Also returns what the restore has printed.
 pub(super) async fn restored(
     site: &Site,
     folder: TemporaryFolder,
     settings: &[&str],
 ) -> (Harness, String) {
-    let report = run(site, &folder).unwrap();
+    let report = run_restore(site, &folder).unwrap();
     (
         site.time
             .broker_in(folder, &[&EAGER, settings].concat())
@@ -38,7 +39,7 @@ pub(super) async fn restored(
     )
 }
 
-fn empty() -> TemporaryFolder {
+fn empty_folder() -> TemporaryFolder {
     TemporaryFolder::new().unwrap()
 }
 
@@ -52,7 +53,7 @@ async fn an_empty_or_restored_store_gets_all_messages_and_so_do_its_slave_and_ba
         let folder = if has_backup {
             backup_of(&lost)
         } else {
-            empty()
+            empty_folder()
         };
         fill(&lost).await;
         send(&lost, 4..6).await;
@@ -62,7 +63,7 @@ async fn an_empty_or_restored_store_gets_all_messages_and_so_do_its_slave_and_ba
         site.until_noted("hours 900").await;
         lost.stop().await;
 
-        run(&site, &folder).unwrap();
+        run_restore(&site, &folder).unwrap();
         let (master, report) = restored(&site, folder, &[&name_server]).await;
         assert!(
             report.contains("T: 6 messages")
@@ -115,6 +116,7 @@ async fn a_backup_keeps_its_timers_and_fills_in_for_lost_objects() {
 async fn purges_and_deletions_hold_and_old_messages_do_not_expire_at_once() {
     let site = Site::new();
     let lost = site.broker_with_archive(&[]).await;
+    // The purge cannot delete the segments, so only the manifest keeps the restore from bringing them back.
     site.objects.set_for("/T/", Condition::Denied);
     done(&lost, purge("T")).await;
     assert!(site.note().contains("purged-queue 0 3"));
@@ -123,7 +125,7 @@ async fn purges_and_deletions_hold_and_old_messages_do_not_expire_at_once() {
     lost.stop().await;
     site.objects.set_for("/T/", Condition::Working);
     site.pass_hours(1000);
-    let (broker, report) = restored(&site, empty(), &[]).await;
+    let (broker, report) = restored(&site, empty_folder(), &[]).await;
     assert!(report.contains("720 hours is raised"), "{report}");
     assert!(status_of_t(&broker).await.hours > 1000);
     assert_eq!(numbers(&broker, "T").await, [3, 4]);
@@ -133,7 +135,7 @@ async fn purges_and_deletions_hold_and_old_messages_do_not_expire_at_once() {
     assert!(site.note().contains("hours 0"));
     broker.stop().await;
     site.objects.set_for("/T/", Condition::Working);
-    let (broker, report) = restored(&site, empty(), &[]).await;
+    let (broker, report) = restored(&site, empty_folder(), &[]).await;
     assert!(
         report.contains("T: was deleted") && !broker.broker.topics.contains("T"),
         "{report}"
@@ -145,7 +147,7 @@ async fn purges_and_deletions_hold_and_old_messages_do_not_expire_at_once() {
 async fn a_store_with_other_messages_is_refused_and_an_adopters_history_wins() {
     let site = Site::new();
     assert!(
-        run(&site, &empty())
+        run_restore(&site, &empty_folder())
             .unwrap_err()
             .contains("check archiveLocation")
     );
@@ -160,7 +162,7 @@ async fn a_store_with_other_messages_is_refused_and_an_adopters_history_wins() {
     send(&adopter, 10..11).await;
     let marker = site.objects.object("C1/b0/owner.id");
     assert!(
-        run(&site, &backup_of(&adopter))
+        run_restore(&site, &backup_of(&adopter))
             .unwrap_err()
             .contains("different messages")
     );
@@ -170,7 +172,7 @@ async fn a_store_with_other_messages_is_refused_and_an_adopters_history_wins() {
     assert_eq!(status_of_t(&adopter).await.hours, 900);
     until_archived(&adopter, 4).await;
     adopter.stop().await;
-    let (broker, _) = restored(&site, empty(), &[]).await;
+    let (broker, _) = restored(&site, empty_folder(), &[]).await;
     assert_eq!(numbers(&broker, "T").await, [0, 1, 2, 10]);
     broker.stop().await;
 }
@@ -179,9 +181,9 @@ async fn a_store_with_other_messages_is_refused_and_an_adopters_history_wins() {
 async fn a_restore_that_broke_off_must_be_repeated() {
     let site = Site::new();
     site.broker_with_archive(&[]).await.stop().await;
-    let folder = empty();
+    let folder = empty_folder();
     site.objects.set(Condition::LosingAnswers);
-    run(&site, &folder).unwrap_err();
+    run_restore(&site, &folder).unwrap_err();
     site.objects.set(Condition::Working);
     let local = Harness::configure(site.time.environment.clone(), &folder, &EAGER);
     let started =
@@ -208,7 +210,7 @@ async fn new_messages_at_the_offsets_of_dropped_ones_do_not_count_as_lost() {
     site.objects
         .replace("C1/b0/T.topic", Some(note.encode().unwrap().into()));
 
-    let (broker, _) = restored(&site, empty(), &[]).await;
+    let (broker, _) = restored(&site, empty_folder(), &[]).await;
     send(&broker, 5..8).await;
     leave_log(&broker).await;
     assert_eq!(numbers(&broker, "T").await, [0, 1, 2, 5, 6, 7]);
@@ -260,5 +262,9 @@ async fn a_deletion_during_an_outage_is_noted_also_after_a_restart() {
     site.objects.set(Condition::Working);
     site.until_noted("hours 0").await;
     broker.stop().await;
-    assert!(run(&site, &empty()).unwrap().contains("T: was deleted"));
+    assert!(
+        run_restore(&site, &empty_folder())
+            .unwrap()
+            .contains("T: was deleted")
+    );
 }

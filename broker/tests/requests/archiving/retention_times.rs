@@ -38,7 +38,7 @@ async fn without_an_archive_no_time_may_exceed_that_of_the_log() {
             .contains("set archiveLocation")
     );
 
-    // A changed file cannot be refused in that way, so the log is kept.
+    // A key that is lowered for the next start cannot be refused like a request, so the broker keeps its log instead.
     send(&broker, 0..1).await;
     let broker = broker.restart_as(&["fileReservedTime=0"]).await;
     until_trouble(&broker, "topic T needs the archive").await;
@@ -96,7 +96,7 @@ async fn one_key_keeps_all_dead_letters_even_if_a_later_start_lacks_it() {
     let site = Site::new();
     let broker = site.broker(&["deadLetterReserveTime=100"]).await;
     done(&broker, set_group("G")).await;
-    let bury = async |broker: &Harness, number| {
+    let make_dead_letter = async |broker: &Harness, number| {
         send(broker, number..number + 1).await;
         let at = newest(broker, "T").await.start.to_string();
         let back = Command::request(request::CONSUMER_SEND_MSG_BACK).with_ext("offset", &at);
@@ -107,10 +107,10 @@ async fn one_key_keeps_all_dead_letters_even_if_a_later_start_lacks_it() {
         .await;
         leave_log(broker).await;
     };
-    bury(&broker, 0).await;
+    make_dead_letter(&broker, 0).await;
     let broker = broker.restart_as(&["deadLetterReserveTime=0"]).await;
     site.pass_hours(99);
-    bury(&broker, 1).await;
+    make_dead_letter(&broker, 1).await;
     assert_eq!(numbers(&broker, "%DLQ%G").await, [0, 1]);
     assert!(numbers(&broker, "T").await.is_empty());
     site.pass_hours(2);

@@ -20,7 +20,7 @@ async fn hours_of(broker: &Harness, topic: &str) -> i64 {
         .hours
 }
 
-/// Group G fails on a new message 0 of T.
+/// Group G fails on a new message 0 of T. With the delay level -1, the message becomes a dead letter at once.
 async fn send_back(broker: &Harness, delay_level: &str) {
     done(broker, set_group("G")).await;
     send(broker, 0..1).await;
@@ -162,6 +162,7 @@ async fn restored_dead_letters_still_follow_their_key() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_keeps_its_time_under_a_new_master_until_a_request_lowers_it() {
     const SHORT: &str = "fileReservedTime=10";
+    // With `is_requested`, the master gets the long time by a request instead of at its start.
     for (long, is_requested) in [
         ("fileReservedTime=72", false),
         ("fileReservedTime=90", false),

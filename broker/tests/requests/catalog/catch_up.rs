@@ -32,7 +32,7 @@ async fn a_master_that_waits_in_vain_serves_but_lets_nothing_expire() {
     .await;
     let a = a.restart_as(&["catalogWaitMillis=50"]).await;
     until_health_says(&a, "serves with its old settings").await;
-    site.pass(5 * 3600);
+    site.pass_seconds(5 * 3600);
     fill(&a).await;
     let cleaner = a.broker.store.cleaner();
     for _ in 0..3 {
@@ -43,7 +43,7 @@ async fn a_master_that_waits_in_vain_serves_but_lets_nothing_expire() {
     }
 
     way.cut(false);
-    site.applied(&a).await;
+    site.until_applied(&a).await;
     until_async("the expiry", async || texts(&a, "Short").await.is_empty()).await;
     clean(&a, written).await;
     until_async("the archived message", async || {
@@ -59,7 +59,7 @@ async fn a_promoted_slave_applies_what_its_master_took_along() {
     let (slave, way) = site.member("a", &[SLAVE[0], SLAVE[1], FOR_EVER]).await;
     master.send("T", &[], "old").await;
     done(&master, set_group("Deleted")).await;
-    site.applied(&slave).await;
+    site.until_applied(&slave).await;
     let folder = slave.copy_of_store();
     let address = format!(
         "namesrvAddr={}",
@@ -67,7 +67,7 @@ async fn a_promoted_slave_applies_what_its_master_took_along() {
     );
     slave.stop().await;
     for request in [
-        mark("T"),
+        delete_with_tombstone("T"),
         alter("T", "+send.rate=500"),
         delete_group("Deleted"),
     ] {
@@ -86,7 +86,7 @@ async fn a_promoted_slave_applies_what_its_master_took_along() {
     assert!(!report(&slave).await.serves);
     let elected = elect(&slave, true).await;
     assert_eq!(elected.code, 0, "{}", elected.remark());
-    refused(
+    assert_refused(
         &slave,
         send_request("T", &[], "early"),
         "waits until it has caught up",
@@ -151,18 +151,18 @@ async fn a_new_master_serves_before_it_has_read_the_whole_catalog_only_if_it_lac
         let keys = [SLAVE[0], SLAVE[1], "catalogWaitMillis=600000"];
         let (slave, way) = site.member("a", &keys).await;
         done(&master, set_group("Old")).await;
-        site.applied(&slave).await;
+        site.until_applied(&slave).await;
         master.stop().await;
         if lacks_a_change {
             site.write(&[("group/New", "{}")]).await;
         }
-        way.is_narrow.store(true, Ordering::SeqCst);
+        way.refuses_whole_reads.store(true, Ordering::SeqCst);
         assert_eq!(elect(&slave, true).await.code, 0);
         until_health_says(&slave, "the test has cut the way").await;
         let early = report(&slave).await;
         assert_eq!((early.serves, early.is_caught_up), (!lacks_a_change, false));
-        way.is_narrow.store(false, Ordering::SeqCst);
-        site.applied(&slave).await;
+        way.refuses_whole_reads.store(false, Ordering::SeqCst);
+        site.until_applied(&slave).await;
         assert_eq!(slave.broker.groups.contains("New"), lacks_a_change);
     }
 }

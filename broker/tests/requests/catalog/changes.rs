@@ -13,8 +13,8 @@ async fn attributes_concern_the_cluster_and_placements_the_set_that_is_asked() {
     let (a, _) = site.member("a", &[]).await;
     let (b, _) = site.member("b", &[]).await;
     done(&a, alter("T", "+send.rate=500")).await;
-    site.applied(&b).await;
-    refused(&b, send_request("T", &[], "x"), "first use does not spread").await;
+    site.until_applied(&b).await;
+    assert_refused(&b, send_request("T", &[], "x"), "first use does not spread").await;
     b.create_topic("T", 3).await;
     assert_eq!(attribute(&b, "T", "send.rate").await.unwrap(), "500");
     assert_eq!(a.broker.topics.get("T").unwrap().read_queue_nums, 1);
@@ -23,15 +23,15 @@ async fn attributes_concern_the_cluster_and_placements_the_set_that_is_asked() {
     }
     let before = site.content().await;
     done(&a, create("T")).await;
-    refused(&a, alter("T", "+colour=red"), "not supported").await;
-    refused(&a, alter("T", "-reserve.tmie"), "cannot be removed").await;
-    refused(&a, alter("T", "+reserve.time=9000"), "archive").await;
-    refused(&a, create_at("T", "a;z"), "no set z").await;
+    assert_refused(&a, alter("T", "+colour=red"), "not supported").await;
+    assert_refused(&a, alter("T", "-reserve.tmie"), "cannot be removed").await;
+    assert_refused(&a, alter("T", "+reserve.time=9000"), "archive").await;
+    assert_refused(&a, create_at("T", "a;z"), "no set z").await;
     assert_eq!(site.content().await, before);
 
     b.send("T", &[], "kept").await;
     done(&a, delete_topic("T")).await;
-    site.applied(&b).await;
+    site.until_applied(&b).await;
     assert_eq!(texts(&b, "T").await, ["kept"]);
     assert_eq!(
         site.value("topic/T").await.unwrap(),
@@ -46,7 +46,7 @@ async fn attributes_concern_the_cluster_and_placements_the_set_that_is_asked() {
         site.value("topic/%RETRY%G").await.unwrap(),
         r#"{"attributes":{"reserve.time":"5"}}"#
     );
-    site.applied(&b).await;
+    site.until_applied(&b).await;
     b.send("%RETRY%G", &[], "x").await;
     for set in [a, b] {
         assert_eq!(
@@ -67,7 +67,7 @@ async fn groups_and_modes_concern_the_cluster_and_offsets_the_set_that_is_asked(
             .with_body(format!(r#"{{"groupName":"G",{fields}}}"#))
     };
     let at_b = async || {
-        site.applied(&b).await;
+        site.until_applied(&b).await;
         settings(&b)
             .await
             .own
@@ -100,7 +100,7 @@ async fn groups_and_modes_concern_the_cluster_and_offsets_the_set_that_is_asked(
         set.send("T", &[], "x").await;
         done(set, commit("G", "T", 1)).await;
     }
-    done(&a, mark("OnlyA")).await;
+    done(&a, delete_with_tombstone("OnlyA")).await;
     assert_eq!(at_b().await.unwrap(), "{}");
 
     done(&a, delete_group("G")).await;
@@ -123,7 +123,7 @@ async fn first_use_needs_no_leader_and_its_topic_is_placed_later() {
     b.send("%RETRY%G", &[], "again").await;
     assert_eq!(texts(&b, "T").await, ["first"]);
     assert!(b.broker.groups.contains("G"));
-    refused(&b, delete_topic("T"), "has cut the way").await;
+    assert_refused(&b, delete_topic("T"), "has cut the way").await;
     until_health_says(&b, "cannot follow the cluster's catalog").await;
 
     done(&a, alter("T", "+send.rate=500")).await;
@@ -162,6 +162,8 @@ async fn what_a_set_cannot_apply_is_pending_and_the_rest_is_applied() {
     a.send("Unread", &[], "waits").await;
     done(&a, commit("G", "Unread", 0)).await;
     site.write(&[
+        // Each is pending for another reason: an unread message, a time that needs an archive, an unknown field,
+        // invalid JSON, and an unknown kind.
         ("topic/Unread", r#"{"left":["a"]}"#),
         (
             "topic/Long",
@@ -177,7 +179,7 @@ async fn what_a_set_cannot_apply_is_pending_and_the_rest_is_applied() {
     until_health_says(&a, "5 entries of the catalog are pending").await;
     assert_eq!(attribute(&a, "Long", "reserve.time").await, None);
     assert_eq!(attribute(&a, "Long", "send.rate").await.unwrap(), "7");
-    refused(
+    assert_refused(
         &a,
         alter("Later", "+send.rate=7"),
         "the catalog has the change",
@@ -190,7 +192,7 @@ async fn what_a_set_cannot_apply_is_pending_and_the_rest_is_applied() {
             .unwrap()
             .contains(r#""later":1"#)
     );
-    done(&a, mark("Broken")).await;
+    done(&a, delete_with_tombstone("Broken")).await;
 
     assert_eq!(texts(&a, "Unread").await, ["waits"]);
     done(&a, commit("G", "Unread", 1)).await;
@@ -211,10 +213,10 @@ async fn a_draining_set_gets_no_topic_and_a_paused_topic_keeps_its_placements() 
     .await;
     let answer = a.call(create("New")).await;
     assert!(answer.code == 0 && answer.remark().contains("a is draining"));
-    refused(&a, create_at("New", "a"), "a is draining").await;
+    assert_refused(&a, create_at("New", "a"), "a is draining").await;
     assert!(!a.broker.topics.contains("New"));
     for request in [create("T"), delete_topic("T")] {
-        refused(&a, request, "--abort").await;
+        assert_refused(&a, request, "--abort").await;
     }
     minimq_testkit::wait::until_async("only a warning of the pause", async || {
         let figures = a.figures().await;
@@ -285,7 +287,7 @@ async fn an_edited_file_is_undone() {
             .unwrap();
         })
         .await;
-    site.applied(&a).await;
+    site.until_applied(&a).await;
     assert_eq!(attribute(&a, "Edited", "send.rate").await.unwrap(), "777");
     assert!(
         warnings

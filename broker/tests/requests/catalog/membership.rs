@@ -9,7 +9,7 @@ async fn a_store_with_settings_serves_on_but_must_join_after_a_start() {
     let mut site = Site::without_catalog();
     let (a, _) = site.start("a", &[]).await;
     a.send("T", &[], "own").await;
-    refused(&a, mark("T"), "has no catalog").await;
+    assert_refused(&a, delete_with_tombstone("T"), "has no catalog").await;
     let read = settings(&a).await;
     assert_eq!(read.report.standing, CatalogMembership::NoCatalog);
     assert!(read.own.keys().eq(["topic/T"]), "{:?}", read.own);
@@ -20,11 +20,11 @@ async fn a_store_with_settings_serves_on_but_must_join_after_a_start() {
         Refusal::of_answer(&answer).unwrap().reason,
         Reason::Conflict
     );
-    refused(&a, set_group("G"), "cluster join a").await;
+    assert_refused(&a, set_group("G"), "cluster join a").await;
     assert_eq!(texts(&a, "T").await, ["own"]);
 
     let a = a.restart().await;
-    refused(&a, send_request("T", &[], "x"), "service not available").await;
+    assert_refused(&a, send_request("T", &[], "x"), "service not available").await;
     until_health_says(&a, "only administrators").await;
     site.until_routed("T", &[]).await;
     site.until_routed("TBW102", &[]).await;
@@ -42,15 +42,15 @@ async fn a_lost_or_older_catalog_stops_only_changes() {
     done(&a, alter("T", "+reserve.time=9")).await;
     done(&a, set_group("Kept")).await;
     let before = settings(&a).await;
-    let keeps_all = async |a: &Harness, why: &str| {
+    let assert_only_changes_stop = async |a: &Harness, why: &str| {
         until_health_says(a, why).await;
-        refused(a, create("New"), why).await;
+        assert_refused(a, create("New"), why).await;
         a.send("T", &[], "x").await;
         let now = settings(a).await;
         assert_eq!((&now.copy, &now.own), (&before.copy, &before.own));
     };
     site.replace_catalogs(older.copy());
-    keeps_all(&a, "an older catalog").await;
+    assert_only_changes_stop(&a, "an older catalog").await;
 
     way.cut(true);
     site.replace_catalogs(older);
@@ -58,12 +58,12 @@ async fn a_lost_or_older_catalog_stops_only_changes() {
         site.write(&[(key, "{}")]).await;
     }
     way.cut(false);
-    keeps_all(&a, "without some changes").await;
+    assert_only_changes_stop(&a, "without some changes").await;
 
     site.replace_catalogs(LocalCatalogs::default());
-    keeps_all(&a, "lost the cluster's catalog").await;
+    assert_only_changes_stop(&a, "lost the cluster's catalog").await;
     let a = a.restart_as(&["catalogWaitMillis=3600000"]).await;
-    keeps_all(&a, "lost the cluster's catalog").await;
+    assert_only_changes_stop(&a, "lost the cluster's catalog").await;
 
     site.publish(
         "second",
@@ -74,10 +74,11 @@ async fn a_lost_or_older_catalog_stops_only_changes() {
             .collect(),
     )
     .await;
-    keeps_all(&a, "another catalog").await;
+    assert_only_changes_stop(&a, "another catalog").await;
     a.send("FirstUse", &[], "x").await;
     done(&a, site.join_request(&before).await).await;
     done(&a, create("New")).await;
+    // Each of the five checks above has sent one message.
     assert_eq!(texts(&a, "T").await.len(), 5);
 }
 
@@ -91,7 +92,7 @@ async fn a_restored_store_skips_the_marks_and_serves_at_once_beside_no_catalog()
     done(&b, create("T")).await;
     b.send("T", &[], "saved").await;
     way.cut(true);
-    done(&a, mark("T")).await;
+    done(&a, delete_with_tombstone("T")).await;
 
     let copy = b.copy_of_store();
     std::fs::write(copy.path().join("store").join(LEAVE_CATALOG), "").unwrap();
@@ -123,6 +124,6 @@ async fn a_restored_store_skips_the_marks_and_serves_at_once_beside_no_catalog()
     until_health_says(&b, "only administrators").await;
     site.join(&b).await;
     let b = b.restart().await;
-    site.applied(&b).await;
+    site.until_applied(&b).await;
     assert_eq!(texts(&b, "T").await, ["saved"]);
 }

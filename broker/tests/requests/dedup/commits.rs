@@ -4,7 +4,7 @@ use minimq_protocol::Command;
 use minimq_protocol::header::{TRANSACTION_COMMIT, TRANSACTION_ROLLBACK};
 use minimq_protocol::name::TRANS_CHECK_MAX_TIME_TOPIC;
 
-use super::{is_new, repeats, set_attributes, start, with_field};
+use super::{assert_new, assert_repeat, set_attributes, start, with_field};
 use crate::requests::support::{Harness, TIMEOUT, new_client, send_request};
 use crate::requests::timers::{DAY, Time};
 use crate::requests::transactions::{GROUP, Half, arrived, end};
@@ -36,11 +36,11 @@ async fn a_late_rollback_neither_swallows_nor_blocks_the_next_transaction() {
         [half("A", ""), half("A", "")],
         [half("B", "order"), half("C", "order")],
     ] {
-        let first = is_new(&broker, &failed).await;
-        let second = is_new(&broker, &retried).await;
+        let first = assert_new(&broker, &failed).await;
+        let second = assert_new(&broker, &retried).await;
         finish(&broker, &first, TRANSACTION_ROLLBACK).await;
         finish(&broker, &second, TRANSACTION_COMMIT).await;
-        repeats(&broker, &failed, &second).await;
+        assert_repeat(&broker, &failed, &second).await;
     }
     assert_eq!(time.at(0, &broker).await, ["A", "C"]);
     broker.stop().await;
@@ -50,12 +50,12 @@ async fn a_late_rollback_neither_swallows_nor_blocks_the_next_transaction() {
 async fn the_first_commit_counts_for_all_attempts_through_restarts_and_beyond_the_window() {
     let time = Time::new();
     let mut broker = start(&time, &[]).await;
-    let unanswered = is_new(&broker, &half("A", "")).await;
+    let unanswered = assert_new(&broker, &half("A", "")).await;
     broker = broker.restart().await;
-    let answered = is_new(&broker, &half("A", "")).await;
+    let answered = assert_new(&broker, &half("A", "")).await;
     finish(&broker, &answered, TRANSACTION_COMMIT).await;
     broker = broker.restart().await;
-    repeats(&broker, &half("A", ""), &answered).await;
+    assert_repeat(&broker, &half("A", ""), &answered).await;
     time.at(700_000, &broker).await;
     finish(&broker, &unanswered, TRANSACTION_COMMIT).await;
     assert_eq!(time.at(700_000, &broker).await, ["A"]);
@@ -69,7 +69,7 @@ async fn many_open_transactions_with_one_id_deliver_once() {
     let mut open = Vec::new();
     // The first commit finds only some of so many.
     for number in 0..20 {
-        open.push(is_new(&broker, &half(&number.to_string(), "order")).await);
+        open.push(assert_new(&broker, &half(&number.to_string(), "order")).await);
     }
     for sent in &open {
         broker.broker.settle().await;
@@ -92,10 +92,10 @@ async fn a_transaction_that_was_given_up_frees_its_id() {
     )
     .await;
     set_attributes(&broker, "T", "+dedup.window=604800").await;
-    is_new(&broker, &half("A", "order")).await;
+    assert_new(&broker, &half("A", "order")).await;
     time.manual.set_ms(time.start + 5 * DAY);
     arrived(&broker, TRANS_CHECK_MAX_TIME_TOPIC, 0).await;
-    let second = is_new(&broker, &half("B", "order")).await;
+    let second = assert_new(&broker, &half("B", "order")).await;
     finish(&broker, &second, TRANSACTION_COMMIT).await;
     assert_eq!(time.at(5 * DAY, &broker).await, ["B"]);
     broker.stop().await;

@@ -7,7 +7,7 @@ use minimq_testkit::wait::until_async;
 use tokio::io::AsyncWriteExt;
 
 use super::commits::half;
-use super::{WINDOW, batch, is_new, keyed, set_attributes, start};
+use super::{WINDOW, assert_new, batch, keyed, set_attributes, start};
 use crate::requests::support::{Harness, send_request};
 use crate::requests::timers::{Time, recall};
 use crate::requests::transactions::{GROUP, Half, end};
@@ -33,7 +33,7 @@ async fn in_one_write<const N: usize>(broker: &Harness, requests: [Command; N]) 
 async fn sends_and_commits_take_effect_in_their_order() {
     let time = Time::new();
     let broker = start(&time, &[]).await;
-    let sent = Half::of(&is_new(&broker, &half("U1", "")).await);
+    let sent = Half::of(&assert_new(&broker, &half("U1", "")).await);
     let commit = end(&sent, GROUP, TRANSACTION_COMMIT);
     in_one_write(&broker, [keyed("A", "before"), commit, keyed("B", "after")]).await;
     assert_eq!(time.at(0, &broker).await, ["before", "U1", "after"]);
@@ -44,7 +44,7 @@ async fn sends_and_commits_take_effect_in_their_order() {
 async fn a_send_does_not_overtake_the_recall_or_purge_of_its_first_copy() {
     let time = Time::new();
     let broker = start(&time, &[]).await;
-    is_new(&broker, &keyed("A", "a")).await;
+    assert_new(&broker, &keyed("A", "a")).await;
     broker.broker.settle().await;
     let purge = Command::request(request::PURGE_TOPIC).with_ext("topic", "T");
     in_one_write(&broker, [purge, keyed("A", "a"), keyed("B", "b")]).await;
@@ -54,7 +54,7 @@ async fn a_send_does_not_overtake_the_recall_or_purge_of_its_first_copy() {
         &[("UNIQ_KEY", "K"), ("TIMER_DELAY_MS", "9000")],
         "timer",
     );
-    let first = is_new(&broker, &timer).await;
+    let first = assert_new(&broker, &timer).await;
     broker.broker.settle().await;
     let recall = recall("T", first.ext.get("recallHandle").unwrap());
     let [before, _, after] = in_one_write(&broker, [timer.clone(), recall, timer]).await;
@@ -73,7 +73,7 @@ async fn a_loading_window_holds_up_neither_its_connection_nor_a_smaller_window()
     broker.create_topic("Plain", 1).await;
     broker.create_topic("T", 2).await;
     for _ in 0..20 {
-        is_new(&broker, &batch("", &[("K", "a"); 1000])).await;
+        assert_new(&broker, &batch("", &[("K", "a"); 1000])).await;
     }
     broker.broker.settle().await;
     let mut attempt = 0;
@@ -93,7 +93,8 @@ async fn a_loading_window_holds_up_neither_its_connection_nor_a_smaller_window()
         // Loading another window makes the broker drop that of T.
         let other = format!("Other{attempt}");
         set_attributes(&broker, &other, WINDOW).await;
-        is_new(&broker, &send_request(&other, &[("UNIQ_KEY", "K")], "a")).await;
+        assert_new(&broker, &send_request(&other, &[("UNIQ_KEY", "K")], "a")).await;
+        // The log offsets of the four sends, or `None` for one that was refused.
         let [first, second, plain, small] =
             answers.map(|answer| (answer.code == 0).then(|| Half::of(&answer).physical));
         assert!(second.is_none() || first < second);

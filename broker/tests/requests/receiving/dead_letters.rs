@@ -61,6 +61,7 @@ async fn a_dead_letter_is_stored_once_also_if_a_crash_loses_the_end_of_its_messa
 
     // A consumer that pulls repeats its request.
     let mut back = send_back(first[1].message.physical_offset());
+    // This level makes the message a dead letter at once.
     back.ext.set("delayLevel", "-1");
     for _ in 0..3 {
         scene.done(back.clone()).await;
@@ -106,6 +107,7 @@ async fn the_copy_that_a_consumer_sends_after_its_send_back_is_no_second_dead_le
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_with_the_longest_properties_becomes_a_dead_letter() {
     let scene = Scene::with(&[], &[]).await;
+    // This starts at the limit for all properties together, and shrinks until the broker accepts the message.
     let mut long = "k".repeat(32_767);
     let send = |long: &str| send_request("T", &[("p", long)], "long");
     while scene.broker.call(send(&long)).await.code == response::MESSAGE_ILLEGAL {
@@ -146,7 +148,7 @@ async fn each_group_that_is_accepted_has_dead_letters_and_gets_them_again() {
     }
     scene.broker.stop().await;
 
-    // A store may have a longer name.
+    // A group that is already in the store may have a longer name.
     let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
     let config = folder.path().join("store/config");
     std::fs::create_dir_all(&config).unwrap();

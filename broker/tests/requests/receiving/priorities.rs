@@ -24,6 +24,7 @@ impl Scene {
         self.broker.broker.settle().await;
     }
 
+    /// Receives `count` times, one message each time.
     async fn one_by_one(&self, count: usize) -> Vec<Got> {
         let mut all = Vec::new();
         for _ in 0..count {
