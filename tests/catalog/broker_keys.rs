@@ -3,9 +3,8 @@
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 
-use super::REFUSED;
 use super::joining::assert_says;
-use crate::mqadmin::support::WAIT;
+use crate::mqadmin::support::{WAIT, exit};
 use crate::processes::{Account, Setup, TestCluster};
 
 fn value(cluster: &TestCluster, broker: &str, key: &str) -> String {
@@ -104,7 +103,7 @@ fn the_catalog_takes_no_key_of_one_machine_no_wrong_value_and_none_from_a_normal
         ("traceOn=false", "black list"),
     ] {
         assert_says(
-            &cluster.fails(&format!("cluster alter --set {pair}"), REFUSED),
+            &cluster.fails(&format!("cluster alter --set {pair}"), exit::REFUSED),
             &[reason],
         );
     }
@@ -116,7 +115,7 @@ fn the_catalog_takes_no_key_of_one_machine_no_wrong_value_and_none_from_a_normal
         cluster
             .run_as(shop, "cluster alter --set maxTopics=99")
             .status,
-        REFUSED
+        exit::REFUSED
     );
     cluster.ok("cluster alter --set maxTopics=99 --dry-run");
     assert_eq!(revision(), before);
@@ -124,7 +123,7 @@ fn the_catalog_takes_no_key_of_one_machine_no_wrong_value_and_none_from_a_normal
     assert_says(
         &cluster.fails(
             "broker alter broker-a --set deadLetterReserveTime=100",
-            REFUSED,
+            exit::REFUSED,
         ),
         &["cluster alter"],
     );

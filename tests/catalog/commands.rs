@@ -8,9 +8,8 @@ use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
 use minimq_protocol::internal::catalog::map::Read;
 
 use super::joining::{assert_says, send_one, setting, stored_messages};
-use super::{INCOMPLETE, NOT_FOUND, REFUSED, USAGE};
 use crate::console::scene::{Console, text_of};
-use crate::mqadmin::support::WAIT;
+use crate::mqadmin::support::{WAIT, exit};
 use crate::processes::{Account, Setup, TestCluster};
 
 const KEEP_ALL: &str = concat!(
@@ -93,19 +92,19 @@ fn changes_are_made_once_and_reach_a_set_that_is_down() {
         );
     }
     assert_says(
-        &cluster.fails("topic create Lone --queues 2", REFUSED),
+        &cluster.fails("topic create Lone --queues 2", exit::REFUSED),
         &["already exists"],
     );
     assert_says(
-        &cluster.fails("topic alter Lone --set reserve.time=-1", USAGE),
+        &cluster.fails("topic alter Lone --set reserve.time=-1", exit::USAGE),
         &["for ever"],
     );
     assert_says(
-        &cluster.fails("apply -f shorter.yaml", REFUSED),
+        &cluster.fails("apply -f shorter.yaml", exit::REFUSED),
         &["--allow-loss"],
     );
     assert_says(
-        &cluster.fails("group delete old --with-offsets", INCOMPLETE),
+        &cluster.fails("group delete old --with-offsets", exit::INCOMPLETE),
         &["broker-b was not reached"],
     );
 
@@ -125,7 +124,7 @@ fn changes_are_made_once_and_reach_a_set_that_is_down() {
         "broker-a:4;broker-b:4"
     );
     assert_eq!(setting(&cluster, "topic Weighted", "perm"), "4");
-    cluster.fails("topic describe Old", NOT_FOUND);
+    cluster.fails("topic describe Old", exit::NOT_FOUND);
     assert_says(
         &cluster.ok("getAcl -b broker-b -s User:alice"),
         &["Topic:Orders"],
@@ -158,11 +157,11 @@ fn a_user_manages_its_topics_without_an_account_at_the_name_servers() {
         ("topic create Own --set send.rate=5", 0),
         ("topic alter Own --queues 9", 0),
         ("topic delete Own", 0),
-        ("topic delete Other", REFUSED),
-        ("topic alter Other --queues 9", REFUSED),
-        ("cluster init", REFUSED),
-        ("cluster join broker-a", REFUSED),
-        ("cluster status", INCOMPLETE),
+        ("topic delete Other", exit::REFUSED),
+        ("topic alter Other --queues 9", exit::REFUSED),
+        ("cluster init", exit::REFUSED),
+        ("cluster join broker-a", exit::REFUSED),
+        ("cluster status", exit::INCOMPLETE),
     ] {
         let run = cluster.run_as(alice, line);
         assert_eq!(run.status, status, "{line}: {run:?}");
@@ -205,13 +204,13 @@ fn sets_that_serve_without_a_change_are_named() {
     cluster.ok("consume Shrunk -g reader --max 1 --idle 60");
     cluster.ok("sendMessage -t Shrunk -p unread -b broker-b -i 1");
     assert_says(
-        &cluster.fails("topic alter Shrunk --queues 1", REFUSED),
+        &cluster.fails("topic alter Shrunk --queues 1", exit::REFUSED),
         &["reader"],
     );
     assert_says(
         &cluster.fails(
             "updateTopic -c DefaultCluster -t Shrunk -r 1 -w 1",
-            INCOMPLETE,
+            exit::INCOMPLETE,
         ),
         &["reader"],
     );
@@ -219,7 +218,7 @@ fn sets_that_serve_without_a_change_are_named() {
 
     cluster.stop("b");
     assert_says(
-        &cluster.fails("group create billing", INCOMPLETE),
+        &cluster.fails("group create billing", exit::INCOMPLETE),
         &["broker-b serves without it"],
     );
 }
@@ -286,7 +285,7 @@ async fn tools_show_the_state_of_each_set_and_wait_for_all_but_retired_ones() {
     cluster.ok("apply -f cluster.yaml");
     assert_eq!(queues(&cluster, "Orders"), "broker-a:3");
     assert_says(
-        &cluster.fails("topic create Other -b broker-b", REFUSED),
+        &cluster.fails("topic create Other -b broker-b", exit::REFUSED),
         &["takes new topics"],
     );
     let page = text_of(&console.page("/").await);
@@ -310,7 +309,7 @@ async fn tools_show_the_state_of_each_set_and_wait_for_all_but_retired_ones() {
             .contains("no broker of broker-b is registered")
     });
     assert_says(
-        &cluster.fails("groupList", INCOMPLETE),
+        &cluster.fails("groupList", exit::INCOMPLETE),
         &["broker-b was not reached"],
     );
 }

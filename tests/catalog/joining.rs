@@ -7,8 +7,7 @@ use std::sync::mpsc;
 use minimq_testkit::Program;
 use serde_json::json;
 
-use super::{INCOMPLETE, REFUSED, USAGE};
-use crate::mqadmin::support::WAIT;
+use crate::mqadmin::support::{WAIT, exit};
 use crate::processes::{Setup, TestCluster};
 
 #[track_caller]
@@ -70,7 +69,7 @@ fn init_lists_differences_and_needs_a_choice_for_conflicts() {
     ] {
         cluster.ok(line);
     }
-    let refusal = cluster.fails("cluster init", REFUSED);
+    let refusal = cluster.fails("cluster init", exit::REFUSED);
     assert_says(
         &refusal,
         &[
@@ -82,12 +81,12 @@ fn init_lists_differences_and_needs_a_choice_for_conflicts() {
     );
     assert!(!refusal.contains("password-"), "{refusal}");
     assert_says(
-        &cluster.fails("cluster init --prefer broker-x", USAGE),
+        &cluster.fails("cluster init --prefer broker-x", exit::USAGE),
         &["broker-a, broker-b"],
     );
-    cluster.fails("cluster init --without broker-x", USAGE);
+    cluster.fails("cluster init --without broker-x", exit::USAGE);
     assert_says(
-        &cluster.fails("cluster join broker-a", REFUSED),
+        &cluster.fails("cluster join broker-a", exit::REFUSED),
         &["cluster init"],
     );
     assert_says(
@@ -98,7 +97,7 @@ fn init_lists_differences_and_needs_a_choice_for_conflicts() {
 
     cluster.stop("b");
     assert_says(
-        &cluster.fails("cluster init", REFUSED),
+        &cluster.fails("cluster init", exit::REFUSED),
         &["--without broker-b"],
     );
     cluster.start("b");
@@ -121,7 +120,7 @@ fn init_refuses_name_servers_that_cannot_keep_the_catalog() {
         cluster.set_keys("n0", [format!("{key}=false")]);
         cluster.start("n0");
         cluster.start(&broker);
-        assert_says(&cluster.fails("cluster init", REFUSED), &[key]);
+        assert_says(&cluster.fails("cluster init", exit::REFUSED), &[key]);
         cluster.stop(&broker);
     }
 }
@@ -133,14 +132,14 @@ fn init_names_what_a_set_cannot_apply() {
     cluster.ok("broker alter broker-b --set fileReservedTime=1000");
     cluster.ok("topic alter Orders -b broker-b --set reserve.time=500");
     assert_says(
-        &cluster.fails("cluster init --prefer broker-b", INCOMPLETE),
+        &cluster.fails("cluster init --prefer broker-b", exit::INCOMPLETE),
         &["topic/Orders is pending at broker-a"],
     );
     assert_says(&cluster.ok("cluster status"), &["topic/Orders is pending"]);
     assert_says(
         &cluster.fails(
             "topic alter Orders -b broker-b --set reserve.time=600",
-            INCOMPLETE,
+            exit::INCOMPLETE,
         ),
         &["broker-a serves without it"],
     );
@@ -244,15 +243,15 @@ fn a_catalog_that_is_lost_with_its_newest_set_deletes_nothing() {
     cluster.start("a");
 
     assert_says(
-        &cluster.fails("cluster init", REFUSED),
+        &cluster.fails("cluster init", exit::REFUSED),
         &["--without broker-b"],
     );
     assert_says(
-        &cluster.fails("cluster status", INCOMPLETE),
+        &cluster.fails("cluster status", exit::INCOMPLETE),
         &["have lost the catalog"],
     );
     assert_says(
-        &cluster.fails("topic create Other", REFUSED),
+        &cluster.fails("topic create Other", exit::REFUSED),
         &["cluster init"],
     );
     send_one(&cluster, "Orders", "broker-a");
@@ -263,11 +262,11 @@ fn a_catalog_that_is_lost_with_its_newest_set_deletes_nothing() {
 
     cluster.start("b");
     assert_says(
-        &cluster.fails("cluster init", INCOMPLETE),
+        &cluster.fails("cluster init", exit::INCOMPLETE),
         &["cluster join broker-b"],
     );
     assert_says(
-        &cluster.fails("cluster join broker-b", REFUSED),
+        &cluster.fails("cluster join broker-b", exit::REFUSED),
         &[
             "send.rate is 100 at catalog and 200 at broker-b (conflict)",
             "topic Late: only at broker-b (added)",
@@ -309,7 +308,7 @@ fn an_older_catalog_is_rebuilt_from_the_newest_copy() {
     cluster.start("a");
 
     assert_says(
-        &cluster.fails("cluster join broker-b", REFUSED),
+        &cluster.fails("cluster join broker-b", exit::REFUSED),
         &["cluster init"],
     );
     WAIT.until("the status shows the loss", || {
@@ -354,7 +353,7 @@ fn a_restored_store_joins_with_its_topics_and_without_its_users() {
             .out
             .contains("cluster join broker-b")
     });
-    cluster.fails("cluster join broker-b --prefer broker-a", USAGE);
+    cluster.fails("cluster join broker-b --prefer broker-a", exit::USAGE);
     assert_says(
         &cluster.ok("cluster join broker-b --prefer catalog --dry-run"),
         &[

@@ -9,10 +9,3 @@ mod joining;
 mod probes;
 mod scaling;
 mod users;
-
-// The exit statuses of `mqadmin`.
-const USAGE: i32 = 1;
-const UNREACHED: i32 = 2;
-const REFUSED: i32 = 3;
-const INCOMPLETE: i32 = 4;
-const NOT_FOUND: i32 = 5;

@@ -8,7 +8,7 @@ use minimq_protocol::code::{request, response};
 use serde_json::json;
 
 use super::probes::{admits, first_answer, pull, reports, send, until_listening};
-use crate::mqadmin::support::WAIT;
+use crate::mqadmin::support::{WAIT, exit};
 use crate::processes::{Account, BROKERS, OPERATOR, Setup, TestCluster};
 
 const APP: Account<'static> = Account {
@@ -22,8 +22,6 @@ const LEAVER: Account<'static> = Account {
 const WAITS_FOR_EVER: &str = "catalogWaitMillis=-1";
 /// The copy that a broker keeps when it replaces a `users.json` that has changes of its own.
 const KEPT_COPY: &str = "users.json.kept-1";
-/// An exit status of `mqadmin`.
-const REFUSED: i32 = 3;
 
 fn user_request(code: i32, account: Account<'_>) -> Command {
     Command::request(code)
@@ -645,7 +643,7 @@ fn the_name_servers_follow_the_password_of_a_super_user() {
     WAIT.until("the new password counts", || {
         change_as("the-new-secret") == 0
     });
-    assert_eq!(change_as(OPERATOR.secret), REFUSED);
+    assert_eq!(change_as(OPERATOR.secret), exit::REFUSED);
     let normal = Account {
         name: "normal",
         secret: "secret-of-normal",
@@ -654,6 +652,6 @@ fn the_name_servers_follow_the_password_of_a_super_user() {
         cluster
             .run_as(normal, "updateKvConfig -s a -k b -v c")
             .status,
-        REFUSED
+        exit::REFUSED
     );
 }

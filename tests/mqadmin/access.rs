@@ -6,13 +6,7 @@ use minimq_test_servers::{LocalBroker, name_server};
 use minimq_testkit::{Keys, ports};
 use serde_json::json;
 
-use super::support::{Lab, WAIT, bare, finish, runtime, tool};
-
-// Exit statuses of `mqadmin`.
-const USAGE: i32 = 1;
-const REFUSED: i32 = 3;
-const INCOMPLETE: i32 = 4;
-const NOT_FOUND: i32 = 5;
+use super::support::{Lab, WAIT, bare, exit, finish, runtime, tool};
 
 const RULES: &str = "globalWhiteRemoteAddresses: []\naccounts:\n- accessKey: adminkey\n  secretKey: admin-secret-1\n  \
     admin: true\n";
@@ -46,7 +40,7 @@ fn the_account_comes_from_options_the_environment_or_a_file() {
         )
     };
     let refused = run(&[], &[]);
-    assert_eq!(refused.status, REFUSED, "{refused:?}");
+    assert_eq!(refused.status, exit::REFUSED, "{refused:?}");
     assert!(refused.err.contains("try: give an account"), "{refused:?}");
     let account = ["--access-key", "adminkey", "--secret-key", "admin-secret-1"];
     assert_eq!(run(&account, &[]).status, 0);
@@ -60,10 +54,10 @@ fn the_account_comes_from_options_the_environment_or_a_file() {
         &["--access-key", "adminkey", "--secret-key", "wrong-secret"],
         &good,
     );
-    assert_eq!(wrong.status, REFUSED, "{wrong:?}");
+    assert_eq!(wrong.status, exit::REFUSED, "{wrong:?}");
     assert!(!wrong.err.contains("wrong-secret"), "{wrong:?}");
     let half = run(&["--access-key", "adminkey"], &[]);
-    assert_eq!(half.status, USAGE, "{half:?}");
+    assert_eq!(half.status, exit::USAGE, "{half:?}");
     assert!(half.err.contains("MINIMQ_SECRET_KEY"), "{half:?}");
 
     std::fs::create_dir(folder.path().join("conf")).unwrap();
@@ -85,7 +79,7 @@ fn the_account_comes_from_options_the_environment_or_a_file() {
     .unwrap();
     assert_eq!(run(&["--credentials", &file], &[]).status, 0);
     let missing = run(&["--credentials", "/no/such/file"], &[]);
-    assert_eq!(missing.status, NOT_FOUND, "{missing:?}");
+    assert_eq!(missing.status, exit::NOT_FOUND, "{missing:?}");
     assert!(missing.err.contains("/no/such/file"), "{missing:?}");
 }
 
@@ -120,7 +114,7 @@ fn accounts_are_made_listed_and_deleted() {
         )
     );
     let short = run("updateAclConfig -b broker-a -a x -s y");
-    assert_eq!(short.status, REFUSED, "{short:?}");
+    assert_eq!(short.status, exit::REFUSED, "{short:?}");
     assert!(short.err.contains("CODE: 209"), "{short:?}");
     let versions = ok("clusterAclConfigVersion -c DefaultCluster");
     assert!(
@@ -204,7 +198,7 @@ fn a_member_that_misses_a_change_of_accounts_is_named() {
     });
     for change in changes {
         let partly = run(change);
-        assert_eq!(partly.status, INCOMPLETE, "{partly:?}");
+        assert_eq!(partly.status, exit::INCOMPLETE, "{partly:?}");
         assert!(partly.err.contains(&away), "{partly:?}");
     }
 

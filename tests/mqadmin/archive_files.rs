@@ -4,12 +4,9 @@ use serde_json::Value;
 
 use super::backup::is_refused;
 use super::retention::{segments, until_archived, with_archive};
-use super::support::bare;
+use super::support::{bare, exit};
 use super::terminal::on_terminal;
 use crate::released::{each_recording, has_archive_notes};
-
-/// An exit status of `mqadmin`.
-const INCOMPLETE: i32 = 4;
 
 fn field(lines: &str, name: &str) -> Vec<Value> {
     let of_line = |line| serde_json::from_str::<Value>(line).unwrap()[name].take();
@@ -79,7 +76,7 @@ fn an_export_is_what_consume_writes_and_send_makes_the_same_messages_of_it() {
         bare(&format!("archiveList {}", path("archive"))),
     ] {
         assert!(
-            run.status == INCOMPLETE && run.err.contains("is damaged"),
+            run.status == exit::INCOMPLETE && run.err.contains("is damaged"),
             "{run:?}"
         );
         is_refused(run, "T at broker-a: queue 0 lacks the offsets 1 to 1");

@@ -7,12 +7,7 @@ use minimq_protocol::code::response;
 use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
 use serde_json::{Value, json};
 
-use super::support::{Lab, runtime};
-
-// Exit statuses of `mqadmin`.
-const USAGE: i32 = 1;
-const REFUSED: i32 = 3;
-const INCOMPLETE: i32 = 4;
+use super::support::{Lab, exit, runtime};
 
 const POLICY: &str = r#"{"type":"CUSTOMIZED","customizedRetryPolicy":{"next":[1000,5000]}}"#;
 
@@ -38,11 +33,11 @@ fn attributes_of_a_topic_are_changed_only_when_they_are_named() {
     let removed = lab.ok(&format!("{update} -a -message.type,-reserve.time"));
     assert!(removed.contains("attributes={}"), "{removed}");
     assert!(
-        lab.fails(&format!("{update} -a +queue.type=RocksDBCQ"), REFUSED)
+        lab.fails(&format!("{update} -a +queue.type=RocksDBCQ"), exit::REFUSED)
             .contains("RocksDBCQ")
     );
     assert!(
-        lab.fails(&format!("{update} -a FIFO"), USAGE)
+        lab.fails(&format!("{update} -a FIFO"), exit::USAGE)
             .contains("+key=value")
     );
 }
@@ -70,17 +65,17 @@ fn a_group_takes_order_and_a_retry_policy_and_a_patch_keeps_them() {
         serde_json::from_str::<Value>(POLICY).unwrap()
     );
     for (options, status, words) in [
-        ("-o maybe", USAGE, "\"maybe\""),
-        ("-p soon", USAGE, "--groupRetryPolicy"),
+        ("-o maybe", exit::USAGE, "\"maybe\""),
+        ("-p soon", exit::USAGE, "--groupRetryPolicy"),
         (
             r#"-p {"type":"CUSTOMIZED","next":[1]}"#,
-            USAGE,
+            exit::USAGE,
             "is understood",
         ),
-        (r#"-p {"type":"RANDOM"}"#, REFUSED, "RANDOM"),
+        (r#"-p {"type":"RANDOM"}"#, exit::REFUSED, "RANDOM"),
         (
             "--attributes +priority.factor=101",
-            REFUSED,
+            exit::REFUSED,
             "priority.factor",
         ),
     ] {
@@ -121,7 +116,7 @@ fn a_broker_that_drops_the_new_settings_is_no_success() {
         ("updateTopic -t T -a +message.type=FIFO", "message.type"),
         ("updateSubGroup -g G -o true", "consumeMessageOrderly"),
     ] {
-        let err = lab.fails(&format!("{line} -b {}", old.local_addr()), REFUSED);
+        let err = lab.fails(&format!("{line} -b {}", old.local_addr()), exit::REFUSED);
         assert!(err.contains(&format!("too old for {setting}")), "{err}");
     }
     lab.ok(&format!(
@@ -174,7 +169,7 @@ fn an_import_brings_back_what_an_export_wrote_in_whatever_encoding_it_was_saved(
     .unwrap();
     let run = new.line(&import);
     assert!(
-        run.status == INCOMPLETE
+        run.status == exit::INCOMPLETE
             && run.err.contains("topic a b")
             && run.err.contains("only 1 of 3 queues"),
         "{run:?}"

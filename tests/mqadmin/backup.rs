@@ -9,12 +9,8 @@ use minimq::{ClusterBuilder, Data, Role};
 use serde_json::Value;
 
 use super::deployed_filters::DIVISIBLE;
-use super::support::{Lab, Run, WAIT, bare, finish, runtime, tool};
+use super::support::{Lab, Run, WAIT, bare, exit, finish, runtime, tool};
 use crate::broker_process::{Wire, broker_command, produce, pull_all, start_broker};
-
-// Exit statuses of `mqadmin`.
-const REFUSED: i32 = 3;
-const INCOMPLETE: i32 = 4;
 
 pub(super) fn start(builder: ClusterBuilder, data: &Path) -> Lab {
     // `minimq` takes a folder that it has not made only with this file.
@@ -609,7 +605,7 @@ fn restore_refuses_lengths_and_offsets_that_do_not_fit_though_their_checksums_do
     let assert_refused_and_undo_damage = |words: &str| {
         let run = bare(&format!("restore {} {}", backup.display(), new.display()));
         assert!(
-            run.status == REFUSED && run.err.contains(words),
+            run.status == exit::REFUSED && run.err.contains(words),
             "{words}: {run:?}"
         );
         assert!(files(&new).is_empty());
@@ -715,7 +711,9 @@ fn a_copy_of_a_running_store_needs_only_its_recovery_and_damage_in_it_stands_out
     super::offline_stores::turn_byte(&copy, b"body-10");
     let run = verify();
     assert!(
-        run.status == INCOMPLETE && run.out.lines().count() == 5 && run.out.contains("damaged: "),
+        run.status == exit::INCOMPLETE
+            && run.out.lines().count() == 5
+            && run.out.contains("damaged: "),
         "{run:?}"
     );
     sound

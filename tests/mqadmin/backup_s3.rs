@@ -11,10 +11,7 @@ use minimq_testkit::alone;
 use parking_lot::Mutex;
 
 use super::backup::{bodies, crc32, fill, is_refused, plain, start};
-use super::support::{Lab, Run, WAIT, finish, tool};
-
-/// An exit status of `mqadmin`.
-const USAGE: i32 = 1;
+use super::support::{Lab, Run, WAIT, exit, finish, tool};
 
 /// A secret that the server repeats in every refusal, and that the tool must not show.
 const TOKEN: &str = "session-token";
@@ -376,7 +373,10 @@ fn a_missing_bucket_and_unfit_settings_are_named() {
         ("AWS_REGION", "us-east-1\n"),
     ] {
         let run = finish(s3.command(&backup).env(variable, value));
-        assert!(run.status == USAGE && run.err.contains(variable), "{run:?}");
+        assert!(
+            run.status == exit::USAGE && run.err.contains(variable),
+            "{run:?}"
+        );
     }
 
     s3.fails(|method, _| (method == "PUT").then_some(Fault::Refuses(501, "NotImplemented")));

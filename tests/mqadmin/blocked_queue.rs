@@ -4,12 +4,7 @@ use minimq_client::{Client, Filter};
 use serde_json::{Value, json};
 
 use super::failing_consumer::{Fault, Service, dead_letters, fill};
-use super::support::{Lab, WAIT, commit, runtime};
-
-// Exit statuses of `mqadmin`.
-const USAGE: i32 = 1;
-const REFUSED: i32 = 3;
-const NOT_FOUND: i32 = 5;
+use super::support::{Lab, WAIT, commit, exit, runtime};
 
 /// Queue 0 of both brokers and queue 1 of `broker-a` have a bad message.
 fn blocked() -> Lab {
@@ -46,7 +41,10 @@ fn a_running_group_gets_past(fault: Fault) {
     let command = remedy.split('`').nth(1).unwrap();
     let command = command.strip_prefix("mqadmin ").unwrap();
 
-    let error = lab.fails("skipMessage -g G -t T -b broker-a -i 0 --offset 0", REFUSED);
+    let error = lab.fails(
+        "skipMessage -g G -t T -b broker-a -i 0 --offset 0",
+        exit::REFUSED,
+    );
     assert!(error.contains("is at offset 1 of that queue"), "{error}");
     let json_of =
         |line: &str| -> Value { serde_json::from_str(&lab.ok(&format!("{line} --json"))).unwrap() };
@@ -60,7 +58,7 @@ fn a_running_group_gets_past(fault: Fault) {
         (&json!(id), &json!("T"))
     );
     until_blockers(&lab, &["bad-b0", "bad-c1"]);
-    lab.fails(command, REFUSED);
+    lab.fails(command, exit::REFUSED);
 
     lab.ok("skipMessage -g G -t T -b broker-a -i 1 --offset 0");
     service.gets("b1", 1);
@@ -117,42 +115,42 @@ fn a_stopped_group_moves_in_one_queue_only() {
     for (line, status, named) in [
         (
             &*format!("skipMessage {queue} --offset 1"),
-            REFUSED,
+            exit::REFUSED,
             "at offset 3",
         ),
         (
             &format!("skipMessage {queue} --offset 3"),
-            NOT_FOUND,
+            exit::NOT_FOUND,
             "at the end",
         ),
         (
             &format!("skipMessage {queue} --offset x"),
-            USAGE,
+            exit::USAGE,
             "whole number",
         ),
         (
             &format!("setQueueOffset {queue} --from 2 --to 0"),
-            REFUSED,
+            exit::REFUSED,
             "not at 2",
         ),
         (
             &format!("setQueueOffset {queue} --from 3 --to 4"),
-            USAGE,
+            exit::USAGE,
             "from 0 to 3",
         ),
         (
             "skipMessage -g G -t T -b broker-a -i 9 --offset 0",
-            NOT_FOUND,
+            exit::NOT_FOUND,
             "no queue 9",
         ),
         (
             "skipMessage -g G -t T -b broker-x -i 0 --offset 0",
-            NOT_FOUND,
+            exit::NOT_FOUND,
             "broker-x",
         ),
         (
             "skipMessage -g Nobody -t T -b broker-a -i 0 --offset 0",
-            NOT_FOUND,
+            exit::NOT_FOUND,
             "Nobody",
         ),
     ] {

@@ -3,12 +3,7 @@
 
 use serde_json::json;
 
-use super::support::{Lab, WAIT, rows};
-
-// Exit statuses of `mqadmin`.
-const REFUSED: i32 = 3;
-const INCOMPLETE: i32 = 4;
-const NOT_FOUND: i32 = 5;
+use super::support::{Lab, WAIT, exit, rows};
 
 #[test]
 fn the_cluster_is_listed_with_figures() {
@@ -112,7 +107,7 @@ fn figures_and_settings_of_brokers_are_shown_and_changed() {
     // If a key is refused, the error names the broker, the code and the reason.
     let err = lab.fails(
         "updateBrokerConfig -b broker-b -k brokerConfigPath -v /tmp/x",
-        REFUSED,
+        exit::REFUSED,
     );
     for part in [lab.broker(1), "CODE: 16", "try: "] {
         assert!(err.contains(part), "{part}: {err}");
@@ -151,7 +146,7 @@ fn write_permission_is_taken_and_given_back() {
     assert!(json[0]["topics"].as_i64().unwrap() > 0, "{json}");
     assert_eq!(perm("broker-a"), 6);
     assert_eq!(lab.json("topicRoute -t Closed")["queueDatas"][0]["perm"], 4);
-    let err = lab.fails("wipeWritePerm -b nobroker", NOT_FOUND);
+    let err = lab.fails("wipeWritePerm -b nobroker", exit::NOT_FOUND);
     assert!(err.contains("known: broker-a, broker-b"), "{err}");
 }
 
@@ -202,11 +197,11 @@ fn a_failure_of_one_of_two_brokers_is_reported_with_status_4() {
         "deleteTopic -c DefaultCluster -t Half",
     ] {
         let run = lab.line(line);
-        assert_eq!(run.status, INCOMPLETE, "{line}: {run:?}");
+        assert_eq!(run.status, exit::INCOMPLETE, "{line}: {run:?}");
         assert!(run.err.contains(&free.to_string()), "{line}: {run:?}");
         assert!(!run.out.is_empty(), "{line}: {run:?}");
         let json = lab.line(&format!("{line} --output json"));
-        assert_eq!(json.status, INCOMPLETE, "{line}: {json:?}");
+        assert_eq!(json.status, exit::INCOMPLETE, "{line}: {json:?}");
         assert!(
             serde_json::from_str::<serde_json::Value>(&json.out).is_ok(),
             "{line}: {json:?}"

@@ -6,12 +6,8 @@ use minimq::Role;
 use minimq_testkit::Program;
 
 use super::deployed_filters::DIVISIBLE;
-use super::support::{Lab, Run, WAIT, bare, finish, runtime, tool};
+use super::support::{Lab, Run, WAIT, bare, exit, finish, runtime, tool};
 use super::users::{KEYS, ROOT};
-
-// Exit statuses of `mqadmin`.
-const REFUSED: i32 = 3;
-const INCOMPLETE: i32 = 4;
 
 const NO_CHANGE: &str = "0 changes made\n";
 
@@ -77,7 +73,7 @@ fn the_file_of_the_manual_is_applied_once_and_its_export_makes_an_equal_cluster(
     let planned = file.ok(&lab, &diff);
     assert!(planned.ends_with("7 changes to make\n"), "{planned}");
     assert_eq!(file.ok(&lab, &format!("{apply} --dry-run")), planned);
-    let unset = lab.fails(&format!("{apply} -f {}", file.path()), REFUSED);
+    let unset = lab.fails(&format!("{apply} -f {}", file.path()), exit::REFUSED);
     assert!(
         unset.contains("c.yaml:16: ") && unset.contains("SHOP_PASSWORD"),
         "{unset}"
@@ -183,7 +179,7 @@ fn a_mistake_is_named_with_its_line_and_nothing_is_changed() {
         let run = File::new(&text).run(&lab, "apply");
         let line = format!("c.yaml:{}: ", text.lines().count());
         assert!(
-            run.status == REFUSED && run.err.contains(&line) && run.err.contains(cause),
+            run.status == exit::REFUSED && run.err.contains(&line) && run.err.contains(cause),
             "{text}{run:?}"
         );
     }
@@ -212,7 +208,7 @@ fn a_file_takes_the_attributes_that_brokers_take() {
     ] {
         let file_error = File::new(text).run(&lab, "diff").err;
         let list = file_error.rsplit_once(before_list).unwrap().1.trim();
-        let broker_error = lab.fails(&format!("{command} -b broker-a"), REFUSED);
+        let broker_error = lab.fails(&format!("{command} -b broker-a"), exit::REFUSED);
         let (head, tail) = broker_error.split_once(list).expect(&broker_error);
         // The broker's list has no further items before or after those of the tool.
         assert!(
@@ -251,7 +247,11 @@ fn what_can_lose_messages_needs_a_flag() {
         "groups: {G: {filters: {T: {filter: f, onError: drop}}}}",
     ] {
         let file = File::new(text);
-        assert_eq!(file.run(&lab, "apply --yes").status, REFUSED, "{text}");
+        assert_eq!(
+            file.run(&lab, "apply --yes").status,
+            exit::REFUSED,
+            "{text}"
+        );
         assert!(
             file.ok(&lab, "diff").contains("Needs --allow-loss"),
             "{text}"
@@ -277,7 +277,7 @@ fn a_thousand_topics_are_created_and_a_refused_one_is_named() {
     );
     let run = file(1100).run(&lab, "apply");
     assert!(
-        run.status == INCOMPLETE
+        run.status == exit::INCOMPLETE
             && run.err.contains("with topic T10")
             && run.err.contains("maxTopics"),
         "{run:?}"
@@ -332,6 +332,9 @@ fn a_file_beyond_a_limit_is_refused_by_that_limit() {
         ("[".repeat(1 << 20), "32 levels"),
     ] {
         let run = File::new(text).run(&lab, "diff");
-        assert!(run.status == REFUSED && run.err.contains(limit), "{run:?}");
+        assert!(
+            run.status == exit::REFUSED && run.err.contains(limit),
+            "{run:?}"
+        );
     }
 }

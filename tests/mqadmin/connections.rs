@@ -11,11 +11,7 @@ use bytes::Bytes;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 
-use super::support::{Lab, WAIT, commit, finish, register_ghost, runtime, tool};
-
-// Exit statuses of `mqadmin`.
-const UNREACHED: i32 = 2;
-const INCOMPLETE: i32 = 4;
+use super::support::{Lab, WAIT, commit, exit, finish, register_ghost, runtime, tool};
 
 #[derive(Debug, Default, Clone, Copy)]
 struct Counts {
@@ -91,7 +87,10 @@ fn a_command_has_one_connection_to_each_server_and_fewer_requests_than_groups() 
         *name_counts.lock().unwrap() = Counts::default();
         *broker_counts.lock().unwrap() = Counts::default();
         let run = finish(tool().args([line, "-n", &name_server]));
-        assert!([0, INCOMPLETE].contains(&run.status), "{line}: {run:?}");
+        assert!(
+            [0, exit::INCOMPLETE].contains(&run.status),
+            "{line}: {run:?}"
+        );
         let (names, broker) = (*name_counts.lock().unwrap(), *broker_counts.lock().unwrap());
         assert_eq!((names.connections, broker.connections), (1, 1), "{line}");
         assert!(requests.contains(&broker.requests), "{line}: {broker:?}");
@@ -159,7 +158,7 @@ fn brokers_are_asked_in_parallel_up_to_the_limit() {
         }
         // With fewer requests at a time no broker would answer, and the command would report a timeout.
         let run = lab.line(&format!("clusterList --parallel {allowed} --timeout 60"));
-        assert_eq!(run.status, INCOMPLETE, "{run:?}");
+        assert_eq!(run.status, exit::INCOMPLETE, "{run:?}");
         assert_eq!(run.err.matches("not here").count(), 6, "{run:?}");
         assert_eq!(waiting.now.lock().unwrap().1, allowed);
     }
@@ -174,14 +173,22 @@ fn a_request_to_a_silent_server_ends_at_the_configured_timeout() {
         time.split_once(" ms").expect(error).0.parse().unwrap()
     };
     let run = finish(tool().args(["brokerStatus", "-b", &addr, "--timeout", "0.2"]));
-    assert_eq!((run.status, run.out.as_str()), (UNREACHED, ""), "{run:?}");
+    assert_eq!(
+        (run.status, run.out.as_str()),
+        (exit::UNREACHED, ""),
+        "{run:?}"
+    );
     assert!(
         run.err.contains(&addr) && waited_ms(&run.err) <= 200,
         "{run:?}"
     );
     // The limit also applies to name servers.
     let run = finish(tool().args(["topicList", "-n", &addr, "--timeout", "0.2"]));
-    assert_eq!((run.status, run.out.as_str()), (UNREACHED, ""), "{run:?}");
+    assert_eq!(
+        (run.status, run.out.as_str()),
+        (exit::UNREACHED, ""),
+        "{run:?}"
+    );
     assert!(run.err.contains(&addr), "{run:?}");
     assert!(waited_ms(&run.err) <= 200, "{run:?}");
 }

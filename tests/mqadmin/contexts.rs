@@ -5,13 +5,8 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::support::{Run, finish, tool};
+use super::support::{Run, exit, finish, tool};
 use super::users::with_users;
-
-// Exit statuses of `mqadmin`.
-const USAGE: i32 = 1;
-const REFUSED: i32 = 3;
-const NOT_FOUND: i32 = 5;
 
 fn at(home: &TempDir, line: &str) -> Command {
     let mut command = tool();
@@ -40,15 +35,15 @@ fn a_context_is_private_and_signs_only_for_its_own_name_servers() {
     expect(home, &format!("{add} --dry-run"), 0);
     assert!(!folder.exists());
     expect(home, &add, 0);
-    expect(home, &add, REFUSED);
+    expect(home, &add, exit::REFUSED);
     expect(home, &format!("{add} --replace"), 0);
-    expect(home, &format!("context add a/b -n {own}"), USAGE);
+    expect(home, &format!("context add a/b -n {own}"), exit::USAGE);
     for path in [&folder, &folder.join("staging.json")] {
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0);
     }
     expect(home, "--context staging user ls", 0);
     expect(home, "--json --context=staging user ls", 0);
-    expect(home, "context use stage", NOT_FOUND);
+    expect(home, "context use stage", exit::NOT_FOUND);
     expect(home, "context use staging", 0);
     expect(home, "context current", 0);
     expect(home, "listUser", 0);
@@ -59,34 +54,34 @@ fn a_context_is_private_and_signs_only_for_its_own_name_servers() {
     );
 
     // The other cluster would accept the account.
-    expect(home, &format!("user ls -n {other}"), REFUSED);
+    expect(home, &format!("user ls -n {other}"), exit::REFUSED);
     assert_eq!(
         finish(at(home, "user ls").env("NAMESRV_ADDR", other)).status,
-        REFUSED
+        exit::REFUSED
     );
     expect(
         home,
         &format!("user ls -n {other} --context staging"),
-        USAGE,
+        exit::USAGE,
     );
     expect(
         home,
         "user ls --access-key nobody --secret-key something",
-        REFUSED,
+        exit::REFUSED,
     );
 
     expect(home, "context unset", 0);
-    expect(home, "context describe", NOT_FOUND);
+    expect(home, "context describe", exit::NOT_FOUND);
     expect(home, "context use staging", 0);
     std::fs::write(folder.join("staging.json"), r#"{"account": "root-hidden"}"#).unwrap();
     assert!(
-        expect(home, "user ls", REFUSED)
+        expect(home, "user ls", exit::REFUSED)
             .err
             .contains("context delete staging")
     );
     expect(home, "context delete staging", 0);
     assert!(
-        expect(home, "context describe", NOT_FOUND)
+        expect(home, "context describe", exit::NOT_FOUND)
             .err
             .contains("no context is in use")
     );

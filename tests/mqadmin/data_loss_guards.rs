@@ -6,13 +6,9 @@ use minimq_testkit::Program;
 
 use super::backup::{plain, start};
 use super::retention::with_archive;
-use super::support::{Lab, WAIT, bare};
+use super::support::{Lab, WAIT, bare, exit};
 use super::terminal::on_terminal;
 use crate::broker_process::broker_command;
-
-// Exit statuses of `mqadmin`.
-const USAGE: i32 = 1;
-const INCOMPLETE: i32 = 4;
 
 #[test]
 fn every_way_to_a_shorter_time_counts_the_messages_and_asks() {
@@ -50,7 +46,7 @@ fn every_way_to_a_shorter_time_counts_the_messages_and_asks() {
             "This removes 1 message. Go on?",
         ),
     ] {
-        for (answer, expected) in [("n\n", USAGE), ("y\n", 0)] {
+        for (answer, expected) in [("n\n", exit::USAGE), ("y\n", 0)] {
             let (status, shown) = typed(&line, answer);
             assert!(
                 status == expected && shown.contains(words),
@@ -75,7 +71,7 @@ fn an_import_does_not_shorten_the_time_that_a_topic_has_from_its_broker() {
         file.path().display()
     ));
     assert!(
-        run.status == INCOMPLETE && run.err.contains("kept for 3 days"),
+        run.status == exit::INCOMPLETE && run.err.contains("kept for 3 days"),
         "{run:?}"
     );
 }

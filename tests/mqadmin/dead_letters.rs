@@ -5,13 +5,8 @@ use minimq_client::Client;
 use serde_json::{Value, json};
 
 use super::failing_consumer::{Fault, Service, bury, dead_letters, fill};
-use super::support::{Lab, WAIT, runtime};
+use super::support::{Lab, WAIT, exit, runtime};
 use super::terminal::on_terminal;
-
-// Exit statuses of `mqadmin`.
-const USAGE: i32 = 1;
-const REFUSED: i32 = 3;
-const NOT_FOUND: i32 = 5;
 
 fn keys(letters: &[Value]) -> Vec<&str> {
     let keys = letters.iter().map(|one| one["keys"][0].as_str().unwrap());
@@ -110,17 +105,25 @@ fn selections_at_two_brokers_are_handled_and_no_longer_count() {
     assert_eq!(consumed, ["bad2", "bad4", "bad5", "bad6", "bad7"]);
 
     for (line, status, named) in [
-        ("deadLetterReplay -g G", USAGE, "--all"),
-        ("deadLetterDiscard -g G --all -k bad1", USAGE, "either"),
+        ("deadLetterReplay -g G", exit::USAGE, "--all"),
+        (
+            "deadLetterDiscard -g G --all -k bad1",
+            exit::USAGE,
+            "either",
+        ),
         (
             "deadLetterDiscard -g G --tag A --key=",
-            USAGE,
+            exit::USAGE,
             "--key must not be empty",
         ),
-        ("deadLetterDiscard -g G --end someday", USAGE, "not a time"),
-        ("deadLetterReplay -g G -k bad2", NOT_FOUND, "matches"),
-        ("deadLetterList -g Nobody", NOT_FOUND, "Nobody"),
-        ("deadLetterList -k bad1", USAGE, "need a group"),
+        (
+            "deadLetterDiscard -g G --end someday",
+            exit::USAGE,
+            "not a time",
+        ),
+        ("deadLetterReplay -g G -k bad2", exit::NOT_FOUND, "matches"),
+        ("deadLetterList -g Nobody", exit::NOT_FOUND, "Nobody"),
+        ("deadLetterList -k bad1", exit::USAGE, "need a group"),
     ] {
         let error = lab.fails(line, status);
         assert!(error.contains(named), "{line}: {error}");
@@ -172,7 +175,7 @@ fn a_replay_to_a_group_that_does_not_read_retries_is_refused() {
     });
     let line = "deadLetterReplay -g PulledCG --tag A||B";
     assert!(
-        lab.fails(line, REFUSED)
+        lab.fails(line, exit::REFUSED)
             .contains("do not read its retry topic")
     );
     runtime.block_on(consumer.shutdown());
@@ -231,7 +234,10 @@ fn a_consumer_s_account_handles_its_dead_letters_and_only_an_admin_moves_a_queue
         let list = lab.line(&format!("deadLetterList -g G {consumer}"));
         list.out.ends_with("1 of 1 dead letter.\n")
     });
-    lab.fails(&format!("deadLetterDiscard -g G --all {stranger}"), REFUSED);
+    lab.fails(
+        &format!("deadLetterDiscard -g G --all {stranger}"),
+        exit::REFUSED,
+    );
     let done = lab.json(&format!("deadLetterReplay -g G --all {consumer}"));
     assert_eq!(done["count"], 1);
 }

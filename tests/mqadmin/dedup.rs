@@ -2,11 +2,8 @@
 
 use serde_json::Value;
 
-use super::support::{Lab, runtime};
+use super::support::{Lab, exit, runtime};
 use crate::metrics::{metrics, values};
-
-/// An exit status of `mqadmin`.
-const USAGE: i32 = 1;
 
 fn findings(lab: &Lab) -> Vec<String> {
     let told: Value = serde_json::from_str(&lab.line("clusterDiagnose -o json").out).unwrap();
@@ -27,20 +24,23 @@ fn send_with_a_dedup_id_stores_once_and_a_deliberate_resend_is_stored_again() {
     lab.topic("T", 2);
     for topic in ["T", "Missing"] {
         assert!(
-            lab.fails(&format!("send {topic} a --dedup-id 17"), USAGE)
+            lab.fails(&format!("send {topic} a --dedup-id 17"), exit::USAGE)
                 .contains("--set dedup.window=")
         );
     }
     lab.ok("updateTopic --patch -c DefaultCluster -t T -a +dedup.window=600");
     assert!(
-        lab.fails("send T a b --dedup-id 17", USAGE)
+        lab.fails("send T a b --dedup-id 17", exit::USAGE)
             .contains("one message")
     );
     assert!(
-        lab.fails("send T a --dedup-id 17 --property DEDUP_ID=18", USAGE)
+        lab.fails("send T a --dedup-id 17 --property DEDUP_ID=18", exit::USAGE)
             .contains("only one")
     );
-    assert_eq!(lab.run(&["send", "T", "a", "--dedup-id", ""]).status, USAGE);
+    assert_eq!(
+        lab.run(&["send", "T", "a", "--dedup-id", ""]).status,
+        exit::USAGE
+    );
     let first = lab.json("send T a --dedup-id 17");
     assert!(first["duplicates"].is_null());
     let again = lab.json("send T b --dedup-id 17");

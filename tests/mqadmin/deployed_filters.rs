@@ -16,14 +16,8 @@ use serde_json::json;
 use super::failing_consumer::dead_letters;
 use super::filter_scene::{A, Scene};
 use super::filters::{TALKATIVE, modulo};
-use super::support::{Lab, WAIT, runtime};
+use super::support::{Lab, WAIT, exit, runtime};
 use crate::broker_process::Wire;
-
-// Exit statuses of `mqadmin`.
-const USAGE: i32 = 1;
-const REFUSED: i32 = 3;
-const INCOMPLETE: i32 = 4;
-const NOT_FOUND: i32 = 5;
 
 /// Keeps a message if its `SequenceId` can be divided by the parameter `by`, without which it does not start. For a
 /// negative one it logs the parameter `say` and traps.
@@ -97,7 +91,7 @@ fn versions_are_attached_switched_rolled_back_and_deleted_at_two_brokers() {
     assert_eq!(scene.gets(0, "G", 40), [0, 20], "after a restart");
 
     for line in ["filterDelete f@1", "filterDelete f"] {
-        assert!(lab.fails(line, REFUSED).contains("in use by group G"));
+        assert!(lab.fails(line, exit::REFUSED).contains("in use by group G"));
     }
     let versions = lab.json("filterVersions");
     assert_eq!(
@@ -164,7 +158,7 @@ fn each_policy_decides_about_a_message_on_which_the_filter_fails() {
     });
     WAIT.until("a consumer that tells the reason", || {
         let run = lab.line("consume T -g fail --idle 1");
-        run.status == INCOMPLETE && run.err.contains("offset 2 of T")
+        run.status == exit::INCOMPLETE && run.err.contains("offset 2 of T")
     });
     lab.ok("filterAttach f -g fail -t T --on-error drop");
     assert_eq!(scene.gets(0, "fail", 5), [0, 4]);
@@ -232,7 +226,7 @@ fn without_a_filter_server_a_group_gets_nothing_and_health_says_so() {
     let (numbers, refusal) = scene.pull(lab.broker(0), ("G", "T"), 4);
     assert!(numbers.is_empty() && refusal.unwrap().contains("no filter server"));
     assert!(
-        lab.fails("filterAttach f -g H -t T --param by=2", REFUSED)
+        lab.fails("filterAttach f -g H -t T --param by=2", exit::REFUSED)
             .contains("Start mqfiltersrv")
     );
     scene
@@ -256,16 +250,16 @@ fn a_broker_that_was_away_is_named_and_mended_by_the_same_command() {
     let run = lab.line(&format!("filterDeploy f {}", scene.file(DIVISIBLE)));
     assert_eq!(
         (run.status, &*run.out),
-        (INCOMPLETE, "f@1 is deployed at broker-a\n")
+        (exit::INCOMPLETE, "f@1 is deployed at broker-a\n")
     );
     let attach = "filterAttach f -g G -t T --param by=2";
     let run = lab.line(attach);
     assert!(
-        run.status == INCOMPLETE && run.err.contains("broker-b was not reached"),
+        run.status == exit::INCOMPLETE && run.err.contains("broker-b was not reached"),
         "{run:?}"
     );
     let second = lab.line("filterAttach f -g Detached -t T --param by=2");
-    assert_eq!(second.status, INCOMPLETE);
+    assert_eq!(second.status, exit::INCOMPLETE);
     scene
         .runtime
         .block_on(cluster.start_role(Role::Broker(1)))
@@ -317,7 +311,7 @@ fn a_broker_that_was_away_is_named_and_mended_by_the_same_command() {
         );
     }
     assert!(
-        lab.fails(attach, USAGE)
+        lab.fails(attach, exit::USAGE)
             .contains("f@2 is not the same module")
     );
     let attach = "filterAttach f@1 -g G -t T";
@@ -335,7 +329,7 @@ fn a_broker_that_was_away_is_named_and_mended_by_the_same_command() {
     ] {
         let run = lab.line(line);
         assert!(
-            run.status == INCOMPLETE && run.err.contains("broker-c"),
+            run.status == exit::INCOMPLETE && run.err.contains("broker-c"),
             "{line}: {run:?}"
         );
     }
@@ -350,7 +344,7 @@ fn wrong_input_and_input_past_a_limit_are_refused_by_name() {
     for (line, status, named) in [
         (
             &*format!("filterDeploy a@b {module}"),
-            REFUSED,
+            exit::REFUSED,
             "letters, digits",
         ),
         (
@@ -360,43 +354,55 @@ fn wrong_input_and_input_past_a_limit_are_refused_by_name() {
                     .join("LICENSE")
                     .display()
             ),
-            REFUSED,
+            exit::REFUSED,
             "LICENSE",
         ),
-        (attach, REFUSED, "does not start with these parameters"),
+        (
+            attach,
+            exit::REFUSED,
+            "does not start with these parameters",
+        ),
         (
             &format!("{attach} --param by=two"),
-            REFUSED,
+            exit::REFUSED,
             "does not start",
         ),
-        (&format!("{attach} --param by"), USAGE, "NAME=VALUE"),
+        (&format!("{attach} --param by"), exit::USAGE, "NAME=VALUE"),
         (
             &format!("{attach} --param by=1 say=2"),
-            USAGE,
+            exit::USAGE,
             "belongs to no option",
         ),
         (
             &format!("{attach} --param by=1 --param by=2"),
-            USAGE,
+            exit::USAGE,
             "twice",
         ),
         (
             &format!("{attach} --param by=1 --param say={long}"),
-            REFUSED,
+            exit::REFUSED,
             "at most 4096 bytes",
         ),
-        (&format!("{attach} --on-error ignore"), USAGE, "dead-letter"),
-        ("filterAttach f@0 -g G -t T", USAGE, "from 1"),
-        ("filterAttach f@2 -g G -t T", NOT_FOUND, "no filter f@2"),
-        ("filterAttach f -g G -t Typo", NOT_FOUND, "Typo"),
+        (
+            &format!("{attach} --on-error ignore"),
+            exit::USAGE,
+            "dead-letter",
+        ),
+        ("filterAttach f@0 -g G -t T", exit::USAGE, "from 1"),
+        (
+            "filterAttach f@2 -g G -t T",
+            exit::NOT_FOUND,
+            "no filter f@2",
+        ),
+        ("filterAttach f -g G -t Typo", exit::NOT_FOUND, "Typo"),
         (
             "filterAttach f -g TOOLS_CONSUMER -t T",
-            REFUSED,
+            exit::REFUSED,
             "a group of your own",
         ),
-        ("filterDetach -g G -t T", NOT_FOUND, "group G"),
-        ("filterDelete g", NOT_FOUND, "no filter g"),
-        ("filterTest g -t T", NOT_FOUND, "no filter g"),
+        ("filterDetach -g G -t T", exit::NOT_FOUND, "group G"),
+        ("filterDelete g", exit::NOT_FOUND, "no filter g"),
+        ("filterTest g -t T", exit::NOT_FOUND, "no filter g"),
     ] {
         let error = scene.lab.fails(line, status);
         assert!(error.contains(named), "{line}: {error}");
@@ -469,14 +475,14 @@ fn only_an_administrator_changes_filters_and_only_a_consumer_reads_their_failure
     });
     for line in [&*deploy, attach, "filterDetach -g G -t T", "filterDelete f"] {
         assert!(
-            lab.fails(&format!("{line} {someone}"), REFUSED)
+            lab.fails(&format!("{line} {someone}"), exit::REFUSED)
                 .contains("admin"),
             "{line}"
         );
         lab.ok(&format!("{line} {admin}"));
         if line == attach {
             lab.ok(&format!("filterAttachments {someone}"));
-            lab.fails(&format!("filterAttachments -g G {someone}"), REFUSED);
+            lab.fails(&format!("filterAttachments -g G {someone}"), exit::REFUSED);
         }
     }
 }
@@ -640,7 +646,7 @@ fn the_text_of_an_error_is_shown_wherever_the_failure_is() {
     let lab = &scene.lab;
     scene.send(A, [0]);
     scene.deploy("f", TALKATIVE);
-    let refusal = lab.fails("filterAttach f -g G -t T", REFUSED);
+    let refusal = lab.fails("filterAttach f -g G -t T", exit::REFUSED);
     assert!(refusal.contains("its own error: say why"), "{refusal}");
     lab.ok("filterAttach f -g G -t T --param why=no-price");
     lab.ok("filterAttach f -g D -t T --param why=no-price --on-error dead-letter");

@@ -8,11 +8,8 @@ use minimq_protocol::code::request;
 use serde_json::{Value, json};
 
 use super::backup::{plain, start};
-use super::support::{Lab, WAIT, register_ghost, runtime};
+use super::support::{Lab, WAIT, exit, register_ghost, runtime};
 use super::terminal::on_terminal;
-
-/// An exit status of `mqadmin`.
-const INCOMPLETE: i32 = 4;
 
 fn produce(lab: &Lab, topic: &str, count: usize, bytes: usize) {
     let body = format!("{} ", "x".repeat(bytes));
@@ -119,6 +116,6 @@ fn the_totals_of_many_topics_name_the_failed_set_that_they_leave_out() {
     register_ghost(&lab, "broker-z", &unused.to_string());
     let run = lab.line("topic top");
     let text = run.out + &run.err;
-    assert_eq!(run.status, INCOMPLETE, "{text}");
+    assert_eq!(run.status, exit::INCOMPLETE, "{text}");
     assert!(text.contains("totals leave out broker-z"), "{text}");
 }

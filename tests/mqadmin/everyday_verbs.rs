@@ -4,16 +4,10 @@ use minimq::Role;
 use serde_json::{Value, json};
 
 use super::failing_consumer::{Fault, Service, dead_letters, fill};
-use super::support::{Lab, WAIT, bare, runtime};
+use super::support::{Lab, WAIT, bare, exit, runtime};
 use super::terminal::on_terminal;
 use super::users::with_users;
 use crate::processes::Setup;
-
-// Exit statuses of `mqadmin`.
-const USAGE: i32 = 1;
-const REFUSED: i32 = 3;
-const INCOMPLETE: i32 = 4;
-const NOT_FOUND: i32 = 5;
 
 const ROOT: &str = "--access-key root --secret-key root-hidden";
 const APP: &str = "--access-key app --secret-key app-hidden";
@@ -55,11 +49,11 @@ fn dead_letters_at_two_sets_are_listed_shown_replayed_and_discarded() {
     assert_has(&shown, "Message Body:        bad3\n");
     assert_has(&shown, "Sent to:             T\n");
     assert_has(
-        &lab.fails("dlq show G -k other", NOT_FOUND),
+        &lab.fails("dlq show G -k other", exit::NOT_FOUND),
         "`mqadmin dlq list G`",
     );
-    lab.fails("dlq show Typo", NOT_FOUND);
-    lab.fails("dlq replay G", USAGE);
+    lab.fails("dlq show Typo", exit::NOT_FOUND);
+    lab.fails("dlq replay G", exit::USAGE);
     service.mend();
     assert_eq!(json(&lab, "dlq replay G --tag B")["count"], 1);
     service.gets("bad3", 1);
@@ -102,7 +96,7 @@ fn messages_are_found_by_key_id_and_content() {
         "-k k --resume a:1",
     ] {
         assert_has(
-            &lab.fails(&format!("topic search Searched {options}"), USAGE),
+            &lab.fails(&format!("topic search Searched {options}"), exit::USAGE),
             "has no effect with",
         );
     }
@@ -112,7 +106,7 @@ fn messages_are_found_by_key_id_and_content() {
 fn a_paused_group_gets_nothing_until_it_is_resumed() {
     let lab = Lab::start(&[], 2);
     lab.topic("T", 1);
-    lab.fails("group pause G", NOT_FOUND);
+    lab.fails("group pause G", exit::NOT_FOUND);
     lab.ok("group create G --retries 3");
     lab.ok("topic produce T one");
     assert_has(
@@ -194,13 +188,13 @@ fn changes_name_the_old_and_the_new_value() {
     // Each of the two brokers lists each quota.
     assert_eq!(limits, [50, 50, 60, 60, 70, 70]);
     for (line, status) in [
-        ("quota set topic T consume.rate=1", USAGE),
-        ("quota set topic T perm=4", USAGE),
-        ("quota set queue T send.rate=1", USAGE),
-        ("quota set topic T", USAGE),
-        ("quota set topic T send.rate=fast", REFUSED),
-        ("quota set topic Typo send.rate=1", NOT_FOUND),
-        ("quota set user typo send.rate=1", REFUSED),
+        ("quota set topic T consume.rate=1", exit::USAGE),
+        ("quota set topic T perm=4", exit::USAGE),
+        ("quota set queue T send.rate=1", exit::USAGE),
+        ("quota set topic T", exit::USAGE),
+        ("quota set topic T send.rate=fast", exit::REFUSED),
+        ("quota set topic Typo send.rate=1", exit::NOT_FOUND),
+        ("quota set user typo send.rate=1", exit::REFUSED),
     ] {
         lab.fails(&format!("{line} {ROOT}"), status);
     }
@@ -223,7 +217,7 @@ fn rights_are_granted_and_revoked_one_by_one_at_every_member() {
     ok("cluster wait --brokers 4");
     ok("topic create T");
     ok("group create G");
-    assert_eq!(run("user grant app Pub Topic:T").status, REFUSED);
+    assert_eq!(run("user grant app Pub Topic:T").status, exit::REFUSED);
     ok("user create app -p app-hidden");
     for line in [
         "user grant app All *",
@@ -248,7 +242,7 @@ fn rights_are_granted_and_revoked_one_by_one_at_every_member() {
     assert!(may("Pub Topic:T") && may("Sub Topic:T") && may("Sub Group:G"));
     ok("user revoke app Pub Topic:T");
     assert!(!may("Pub Topic:T") && may("Sub Topic:T"));
-    assert_eq!(run("user revoke app Pub Topic:T").status, NOT_FOUND);
+    assert_eq!(run("user revoke app Pub Topic:T").status, exit::NOT_FOUND);
 
     ok("user grant app All Topic:*");
     ok("user grant app Pub Topic:T --deny");
@@ -267,7 +261,7 @@ fn rights_are_granted_and_revoked_one_by_one_at_every_member() {
         json!([])
     );
     let wrong_action = run("user grant app Read Topic:T");
-    assert_eq!(wrong_action.status, USAGE);
+    assert_eq!(wrong_action.status, exit::USAGE);
     assert_has(&wrong_action.err, ": ACTIONS is \"Read\"");
     assert_has(&run("user grant app Pub T").err, "Topic:Orders");
 }
@@ -281,7 +275,7 @@ fn after_an_election_the_only_set_is_backed_up_and_an_old_id_is_found() {
     lab.ok("cluster wait --brokers 2");
     lab.topic("T", 1);
     let id = lab.json("sendMessage -t T -p kept")["offsetId"].clone();
-    lab.fails("broker elect broker-x", NOT_FOUND);
+    lab.fails("broker elect broker-x", exit::NOT_FOUND);
     WAIT.until("the election", || {
         lab.line("broker elect broker-a").status == 0
     });
@@ -407,7 +401,7 @@ fn a_reset_that_may_only_rewind_gives_a_new_group_its_start_in_every_queue() {
 fn a_common_option_has_its_effect_or_gets_a_warning() {
     let lab = Lab::shared();
     assert_has(
-        &lab.fails("cluster wait --brokers 99 --timeout 0.5", REFUSED),
+        &lab.fails("cluster wait --brokers 99 --timeout 0.5", exit::REFUSED),
         "mqadmin cluster wait: not ready after 0.5 s",
     );
     for (line, warning) in [
@@ -457,5 +451,5 @@ fn consume_names_the_sets_whose_messages_it_leaves_out() {
         Some(cluster.run("topic consume T --each body"))
             .filter(|run| run.err.contains("`mqadmin cluster join broker-b`"))
     });
-    assert_eq!((run.status, &*run.out), (INCOMPLETE, "a\n"));
+    assert_eq!((run.status, &*run.out), (exit::INCOMPLETE, "a\n"));
 }

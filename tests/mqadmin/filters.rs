@@ -6,14 +6,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::support::{Lab, WAIT, bare, finish, rows};
-
-// Exit statuses of `mqadmin`.
-const USAGE: i32 = 1;
-const UNREACHED: i32 = 2;
-const REFUSED: i32 = 3;
-const INCOMPLETE: i32 = 4;
-const NOT_FOUND: i32 = 5;
+use super::support::{Lab, WAIT, bare, exit, finish, rows};
 
 /// A filter that keeps messages whose `SequenceId` has the remainder `rest` when divided by `by`.
 pub(crate) fn modulo(by: u32, rest: u32) -> String {
@@ -131,7 +124,7 @@ fn a_module_is_tried_on_a_file_and_on_a_topic() {
 
     std::fs::write(path("failing.wat"), FAILING).unwrap();
     let run = bare(&format!("filterTest {} -f {file}", path("failing.wat")));
-    assert_eq!(run.status, INCOMPLETE, "{run:?}");
+    assert_eq!(run.status, exit::INCOMPLETE, "{run:?}");
     assert!(
         run.out.contains("10 failed")
             && run
@@ -141,10 +134,13 @@ fn a_module_is_tried_on_a_file_and_on_a_topic() {
     );
     std::fs::write(path("wrong.wat"), "(module (import \"wasi\" \"x\" (func)))").unwrap();
     let run = bare(&format!("filterTest {} -f {file}", path("wrong.wat")));
-    assert_eq!(run.status, REFUSED, "{run:?}");
+    assert_eq!(run.status, exit::REFUSED, "{run:?}");
     assert!(run.err.contains("wrong.wat"), "{run:?}");
-    assert_eq!(bare(&format!("filterTest {module}")).status, USAGE);
-    assert_eq!(bare("filterTest /no/such/module -f x").status, NOT_FOUND);
+    assert_eq!(bare(&format!("filterTest {module}")).status, exit::USAGE);
+    assert_eq!(
+        bare("filterTest /no/such/module -f x").status,
+        exit::NOT_FOUND
+    );
 }
 
 #[test]
@@ -203,14 +199,14 @@ fn a_module_is_uploaded_to_the_filter_servers_and_listed() {
         2,
         "{shown}"
     );
-    let err = lab.fails("filterList -a 127.0.0.1:1", UNREACHED);
+    let err = lab.fails("filterList -a 127.0.0.1:1", exit::UNREACHED);
     assert!(err.contains("127.0.0.1:1"), "{err}");
     // A broker is not a filter server.
-    let err = lab.fails(&format!("filterList -a {}", lab.broker(0)), REFUSED);
+    let err = lab.fails(&format!("filterList -a {}", lab.broker(0)), exit::REFUSED);
     assert!(err.contains("CODE: 3"), "{err}");
     lab.fails(
         &format!("filterPush {module} -t NoSuchTopic -g G"),
-        NOT_FOUND,
+        exit::NOT_FOUND,
     );
 }
 
@@ -232,7 +228,7 @@ fn a_new_project_passes_its_own_test_without_a_registry() {
     assert!(tested.out.contains("1 passed"), "{tested:?}");
     // Existing files are not overwritten.
     let again = bare(&format!("filterNew {}", project.display()));
-    assert_eq!(again.status, REFUSED, "{again:?}");
+    assert_eq!(again.status, exit::REFUSED, "{again:?}");
     assert!(again.err.contains("exists already"), "{again:?}");
 }
 

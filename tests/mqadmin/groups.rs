@@ -3,10 +3,7 @@
 use minimq_client::{Client, Filter, Message, StartFrom};
 use serde_json::{Value, json};
 
-use super::support::{Lab, WAIT, rows, runtime};
-
-/// An exit status of `mqadmin`.
-const NOT_FOUND: i32 = 5;
+use super::support::{Lab, WAIT, exit, rows, runtime};
 
 #[test]
 fn a_group_is_made_changed_shown_and_deleted() {
@@ -46,7 +43,7 @@ fn a_group_is_made_changed_shown_and_deleted() {
         lab.ok("deleteSubGroup -b broker-a -g Made"),
         format!("delete subscription group [Made] from broker [{a}] success.\n")
     );
-    lab.fails("getConsumerConfig -g Made", NOT_FOUND);
+    lab.fails("getConsumerConfig -g Made", exit::NOT_FOUND);
     lab.ok("updateSubGroup -c DefaultCluster -g Made");
     let gone = lab.ok("deleteSubGroup -c DefaultCluster -g Made -r true");
     assert!(
@@ -221,12 +218,12 @@ fn members_and_progress_are_shown() {
         status["clients"][0]["info"]["properties"]["PROP_CONSUME_TYPE"],
         "CONSUME_PASSIVELY"
     );
-    let err = lab.fails("consumerStatus -g ProgressCG -i nobody", NOT_FOUND);
+    let err = lab.fails("consumerStatus -g ProgressCG -i nobody", exit::NOT_FOUND);
     assert!(
         err.contains("<nobody> not online") && err.contains("CODE: 1"),
         "{err}"
     );
-    let err = lab.fails("producerConnection -g NoGroup -t Progress", NOT_FOUND);
+    let err = lab.fails("producerConnection -g NoGroup -t Progress", exit::NOT_FOUND);
     assert!(err.contains("NoGroup"), "{err}");
     runtime.block_on(client.shutdown());
 }

@@ -12,13 +12,9 @@ use minimq_testkit::{Keys, Mount, ports, skip};
 use serde_json::Value;
 
 use super::access::guarded;
-use super::support::{Lab, WAIT, bare, runtime};
+use super::support::{Lab, WAIT, bare, exit, runtime};
 use super::terminal::on_terminal;
 use crate::metrics::{metrics, values};
-
-// Exit statuses of `mqadmin`.
-const REFUSED: i32 = 3;
-const INCOMPLETE: i32 = 4;
 
 /// Waits for an error of this kind that has these words. `--check` must fail then.
 fn until_error_found(name_server: &str, kind: &str, words: &str) {
@@ -36,7 +32,7 @@ fn until_error_found(name_server: &str, kind: &str, words: &str) {
     let run = last.unwrap();
     assert!(found.is_some(), "{kind}, {words}: {run:?}");
     assert!(
-        run.status == INCOMPLETE && run.err.contains("errors found"),
+        run.status == exit::INCOMPLETE && run.err.contains("errors found"),
         "{run:?}"
     );
 }
@@ -52,7 +48,7 @@ fn a_broker_that_takes_no_messages_is_in_trouble_for_every_command() {
     let lab = Lab::start(&[], 1);
     assert_eq!(lab.ok("clusterWait"), "the brokers are ready\n");
     lab.ok("clusterDiagnose --check");
-    let few = lab.fails("clusterWait --brokers 2 --seconds 0", REFUSED);
+    let few = lab.fails("clusterWait --brokers 2 --seconds 0", exit::REFUSED);
     assert!(few.contains("1 of 2 brokers"), "{few}");
 
     lab.ok("updateBrokerConfig -b broker-a -k brokerPermission -v 4");
@@ -74,7 +70,7 @@ fn a_broker_that_takes_no_messages_is_in_trouble_for_every_command() {
             .contains("ERROR cannot do its job")
     );
     assert!(
-        lab.fails("clusterWait --seconds 0", REFUSED)
+        lab.fails("clusterWait --seconds 0", exit::REFUSED)
             .contains("read-only")
     );
 
@@ -90,7 +86,7 @@ fn a_broker_that_takes_no_messages_is_in_trouble_for_every_command() {
 fn a_broker_with_access_control_is_not_away_but_needs_an_account() {
     let (lab, _folder) = guarded();
     let run = lab.line("status");
-    assert_eq!(run.status, INCOMPLETE, "{run:?}");
+    assert_eq!(run.status, exit::INCOMPLETE, "{run:?}");
     assert!(
         run.out.contains("NEEDS ACCOUNT") && !run.out.contains("AWAY"),
         "{run:?}"
@@ -98,7 +94,7 @@ fn a_broker_with_access_control_is_not_away_but_needs_an_account() {
     assert!(run.err.contains("--access-key"), "{run:?}");
     let check = lab.line("clusterDiagnose --check");
     assert!(
-        check.status == INCOMPLETE
+        check.status == exit::INCOMPLETE
             && check.out.contains("Not examined: ")
             && check.out.contains(lab.broker(0)),
         "{check:?}"

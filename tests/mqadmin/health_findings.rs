@@ -6,12 +6,8 @@ use minimq_client::{Client, Delivery, Outcome, StartFrom};
 use serde_json::{Value, json};
 
 use super::failing_consumer::fill;
-use super::support::{Lab, Run, WAIT, commit, runtime};
+use super::support::{Lab, Run, WAIT, commit, exit, runtime};
 use super::users::with_users;
-
-// Exit statuses of `mqadmin`.
-const USAGE: i32 = 1;
-const INCOMPLETE: i32 = 4;
 
 /// The arguments of each command in a finding's remedy.
 pub(crate) fn commands_of(finding: &Value) -> Vec<String> {
@@ -145,7 +141,7 @@ fn closed_routes_are_found() {
     assert_eq!(lab.line("wipeWritePerm -b broker-a").status, 0);
     let health = lab.line("cluster health --check --json");
     assert!(
-        health.status == INCOMPLETE
+        health.status == exit::INCOMPLETE
             && health
                 .out
                 .contains("Sends are refused: the routes are closed"),
@@ -257,7 +253,7 @@ fn abandoned_groups_are_counted_listed_and_deleted_together() {
         "10 groups are deleted.\n"
     );
     assert_eq!(lab.ok("group list").matches("cache-").count(), 2);
-    lab.fails("group delete cache-2 --idle 1d", USAGE);
+    lab.fails("group delete cache-2 --idle 1d", exit::USAGE);
 }
 
 #[test]

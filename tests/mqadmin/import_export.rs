@@ -7,12 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::filter_scene::Scene;
-use super::support::{Lab, Run, WAIT, finish, rows, tool};
-
-// Exit statuses of `mqadmin`.
-const USAGE: i32 = 1;
-const INCOMPLETE: i32 = 4;
-const NOT_FOUND: i32 = 5;
+use super::support::{Lab, Run, WAIT, exit, finish, rows, tool};
 
 /// Runs the tool with this text on standard input.
 fn with_input(lab: &Lab, line: &str, input: &str) -> Run {
@@ -103,15 +98,18 @@ fn messages_from_lines_files_and_json_can_be_exported_again() {
         "send Whole --each json",
         "{\"body\":\"good\"}\nnonsense\n",
     );
-    assert_eq!(run.status, INCOMPLETE, "{run:?}");
+    assert_eq!(run.status, exit::INCOMPLETE, "{run:?}");
     assert!(run.err.contains("line 2: no JSON"), "{run:?}");
     let run = with_input(&lab, "send Whole --each json", "nonsense\n");
-    assert_eq!(run.status, USAGE, "{run:?}");
-    assert_eq!(lab.line("send Whole -f /no/such/file").status, NOT_FOUND);
-    lab.fails("send Whole -p x -i 0", USAGE);
-    lab.fails("send Whole -p x --each word", USAGE);
-    lab.fails("consume NoSuchTopic", NOT_FOUND);
-    lab.fails("consume Whole --each word", USAGE);
+    assert_eq!(run.status, exit::USAGE, "{run:?}");
+    assert_eq!(
+        lab.line("send Whole -f /no/such/file").status,
+        exit::NOT_FOUND
+    );
+    lab.fails("send Whole -p x -i 0", exit::USAGE);
+    lab.fails("send Whole -p x --each word", exit::USAGE);
+    lab.fails("consume NoSuchTopic", exit::NOT_FOUND);
+    lab.fails("consume Whole --each word", exit::USAGE);
 }
 
 #[test]
@@ -247,7 +245,7 @@ fn tail_shows_new_messages_that_match() {
     let mut all: Vec<String> = bodies(&lab.ok("tail Tailed --last 10 --max 3 -o json"));
     all.sort();
     assert_eq!(all, ["old", "unwanted", "wanted"]);
-    lab.fails("tail NoSuchTopic", NOT_FOUND);
+    lab.fails("tail NoSuchTopic", exit::NOT_FOUND);
 }
 
 #[test]
@@ -360,7 +358,7 @@ fn lines_of_an_open_pipe_are_sent_at_once_and_counted_after_a_signal() {
     }
     kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
     let output = child.wait_with_output().unwrap();
-    assert_eq!(output.status.code(), Some(INCOMPLETE), "{output:?}");
+    assert_eq!(output.status.code(), Some(exit::INCOMPLETE), "{output:?}");
     assert!(output.stdout.starts_with(b"2 messages sent"), "{output:?}");
 }
 
@@ -382,7 +380,7 @@ fn json_of_several_lines_is_cut_only_on_request() {
     ] {
         let run = with_input(lab, "topic produce T --file -", input);
         assert!(
-            run.status == USAGE && run.err.contains("--each file"),
+            run.status == exit::USAGE && run.err.contains("--each file"),
             "{run:?}"
         );
     }

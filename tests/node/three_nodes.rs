@@ -5,9 +5,7 @@ use minimq_protocol::name::AUTO_CREATE_TOPIC;
 use minimq_testkit::Signal;
 
 use super::*;
-
-/// The exit status of `mqadmin` when a server has refused the request.
-const REFUSED: i32 = 3;
+use crate::mqadmin::support::exit;
 
 /// Added to the first port of a node.
 const NAME_SERVER_METRICS_OFFSET: u16 = 5;
@@ -65,7 +63,7 @@ fn three_nodes_have_users_tls_and_a_catalog_and_say_how_to_use_them() {
     );
     let in_other_group =
         machines.run_bare(&format!("topic consume Orders -g other {as_shop} --tls"));
-    assert_eq!(in_other_group.status, REFUSED, "{in_other_group:?}");
+    assert_eq!(in_other_group.status, exit::REFUSED, "{in_other_group:?}");
     machines.ok("topic create Salaries");
     assert_says(
         &machines
@@ -77,13 +75,13 @@ fn three_nodes_have_users_tls_and_a_catalog_and_say_how_to_use_them() {
         machines
             .run_bare("topic produce Orders unsigned --tls")
             .status,
-        REFUSED
+        exit::REFUSED
     );
     assert_eq!(
         machines
             .run_bare("updateKvConfig -s a -k b -v c --tls")
             .status,
-        REFUSED
+        exit::REFUSED
     );
     assert_says(
         &machines

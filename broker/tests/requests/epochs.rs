@@ -15,12 +15,10 @@ use tokio::net::TcpStream;
 
 use super::damaged_messages::until_restarted;
 use super::in_sync::in_sync;
-use super::replication::{FILES, NameServer, SLAVE, end, has_all};
+use super::replication::{FILES, GREETING_LEN, NameServer, SLAVE, end, has_all};
 use super::support::{Harness, TIMEOUT, send_request, signed};
 
 const FILE_SIZE: i64 = 65_536;
-/// The length of the greeting with which a mini-MQ master answers the offset -1.
-const GREETING_LEN: usize = 42;
 
 /// Waits until the slave reports trouble with its master in a text that has all these words.
 pub(super) async fn trouble(slave: &Harness, words: &[&str]) {

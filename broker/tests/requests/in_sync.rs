@@ -7,7 +7,7 @@ use minimq_testkit::wait::until_async;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::replication::{NameServer, SLAVE, end, has_all};
+use super::replication::{GREETING_LEN, NameServer, SLAVE, end, has_all};
 use super::support::{Harness, TIMEOUT, send_request};
 
 // The kinds of frames. `broker/src/ha/frame.rs` describes the protocol.
@@ -17,7 +17,6 @@ const START_AT: u32 = 3;
 const DATA: u32 = 4;
 const ACK: u32 = 5;
 
-const GREETING_LEN: usize = 42;
 /// The bytes of a frame's header after its offset: two more numbers and two checksums.
 const REST_OF_HEADER_LEN: usize = 24;
 

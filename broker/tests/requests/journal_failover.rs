@@ -19,13 +19,11 @@ use super::journal::{
     commit, delete_topic, done, gets_lock, lock, newest, query_offset, send_back, set_group,
 };
 use super::promotion::{elect, texts};
-use super::replication::{NameServer, SLAVE, end, has_all};
+use super::replication::{GREETING_LEN, NameServer, SLAVE, end, has_all};
 use super::support::{Harness, TIMEOUT, new_client, pull_request, records, send_request};
 use super::transactions::{self, GROUP, TX, half};
 
 const SYNC: &str = "brokerRole=SYNC_MASTER";
-/// The length of the greeting with which a mini-MQ master answers the offset -1.
-const GREETING_LEN: usize = 42;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_writer_waits_for_the_slaves_and_says_if_they_do_not_answer() {

@@ -95,6 +95,8 @@ impl NameServer {
 const ASKS_FOR_GREETING: i64 = -1;
 
 pub(crate) const SLAVE: [&str; 2] = ["brokerRole=SLAVE", "brokerId=1"];
+/// The length of the greeting with which a mini-MQ master answers the offset -1.
+pub(crate) const GREETING_LEN: usize = 42;
 /// Small log files, so that a few messages fill several of them.
 pub(crate) const FILES: &str = "mappedFileSizeCommitLog=65536";
 

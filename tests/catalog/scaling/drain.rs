@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use minimq_protocol::code::request;
 use minimq_protocol::{Command, OffsetId};
 
-use super::{AT_ONCE, INCOMPLETE, NOT_FOUND, REFUSED, UNREACHED, USAGE, WAIT};
+use super::{AT_ONCE, WAIT};
+use crate::mqadmin::support::exit;
 use crate::processes::{Setup, TestCluster};
 
 fn log_offset(stored: &Command) -> String {
@@ -56,8 +57,16 @@ fn a_drain_holds_until_it_is_undone() {
     cluster.stores("a", "FirstUse", 0, &[]);
     let plan = cluster.json("broker drain broker-a --ordered Both --dry-run");
     assert_eq!(plan["topics"][0]["topic"], "Both");
-    cluster.fails_with("broker drain broker-a --ordered Boht", NOT_FOUND, "Boht");
-    cluster.fails_with("broker retire broker-a", REFUSED, "broker drain broker-a");
+    cluster.fails_with(
+        "broker drain broker-a --ordered Boht",
+        exit::NOT_FOUND,
+        "Boht",
+    );
+    cluster.fails_with(
+        "broker retire broker-a",
+        exit::REFUSED,
+        "broker drain broker-a",
+    );
 
     cluster.switching("broker drain broker-a").kill();
     cluster.has_queues("Both", "a:2/0 b:2/2");
@@ -67,7 +76,7 @@ fn a_drain_holds_until_it_is_undone() {
     cluster.refuses_sends("b", "Orders", "paused");
     cluster.fails_with(
         "topic resize Orders --abort",
-        REFUSED,
+        exit::REFUSED,
         "broker resume broker-a",
     );
     cluster.ok(&format!("broker resume broker-a {AT_ONCE}"));
@@ -81,8 +90,16 @@ fn a_drain_holds_until_it_is_undone() {
     cluster.ok("group create billing");
     cluster.commit_billing("a", "Orders", 0, 1);
     cluster.ok(&format!("broker drain broker-a {AT_ONCE}"));
-    cluster.fails_with("broker drain broker-b", REFUSED, "no other active set");
-    cluster.fails_with("topic resize Both --sets broker-a", REFUSED, "is draining");
+    cluster.fails_with(
+        "broker drain broker-b",
+        exit::REFUSED,
+        "no other active set",
+    );
+    cluster.fails_with(
+        "topic resize Both --sets broker-a",
+        exit::REFUSED,
+        "is draining",
+    );
     for topic in ["Both", "Later", "Orders -o true"] {
         cluster.ok(&format!(
             "updateTopic -c DefaultCluster -r 2 -w 2 -t {topic}"
@@ -99,7 +116,7 @@ fn a_drain_holds_until_it_is_undone() {
     cluster.ok("broker drain broker-a --route-wait 1h");
     // The stock `updateTopic -c -o true` ends with this request.
     let put = "updateOrderConf -t Orders -m put -v broker-a:2";
-    cluster.fails_with(&format!("{put};broker-b:2"), INCOMPLETE, "draining");
+    cluster.fails_with(&format!("{put};broker-b:2"), exit::INCOMPLETE, "draining");
     assert!(cluster.run(put).err.contains("name an active one"));
     assert_eq!(cluster.order_config_at("n0", "Orders"), "broker-b:2");
 
@@ -115,7 +132,7 @@ fn a_drain_holds_until_it_is_undone() {
     cluster.commit_billing("a", "Orders", 0, 2);
     cluster.kill("b");
     cluster.has_queues("Orders", "a:2/2");
-    cluster.fails_with("broker retire broker-b", UNREACHED, "--abandon all");
+    cluster.fails_with("broker retire broker-b", exit::UNREACHED, "--abandon all");
     cluster.ok(&format!("broker retire broker-b --abandon all {AT_ONCE}"));
     cluster.has_queues("Later", "a:2/2");
     assert_eq!(cluster.order_config_at("n0", "Orders"), "broker-a:2");
@@ -167,7 +184,7 @@ fn a_set_retires_only_if_each_kind_of_message_is_finished_or_abandoned() {
     send_back(&cluster, &second, "18");
     send_back(&cluster, &third, "-1");
     cluster.stores("a", "%RETRY%billing", 0, &[]);
-    let error = cluster.fails("broker retire broker-a --abandon timers", REFUSED);
+    let error = cluster.fails("broker retire broker-a --abandon timers", exit::REFUSED);
     assert!(
         error.contains(
             "--abandon lag,retries,in-flight,delays,timers,transactions,dead-letters,archived"
@@ -176,7 +193,7 @@ fn a_set_retires_only_if_each_kind_of_message_is_finished_or_abandoned() {
     );
     cluster.fails_with(
         "broker retire broker-a --abandon letters",
-        USAGE,
+        exit::USAGE,
         "dead-letters",
     );
 
@@ -231,7 +248,7 @@ fn a_retired_set_that_returns_gets_all_its_old_queues_read() {
     cluster.has_queues("Work", "a:8/0 b:2/2");
     assert_eq!(left(&cluster), "lag=1");
     let spread = format!("topic resize Work --sets broker-a,broker-b {AT_ONCE}");
-    cluster.fails_with(&spread, INCOMPLETE, "lag: 1 in Work");
+    cluster.fails_with(&spread, exit::INCOMPLETE, "lag: 1 in Work");
     cluster.has_queues("Work", "a:8/2 b:2/2");
     cluster.commit_billing("a", "Work", 7, 1);
     cluster.ok(&spread);

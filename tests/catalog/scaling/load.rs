@@ -12,7 +12,8 @@ use minimq_protocol::internal::catalog::map::Read;
 use minimq_testkit::Ledger;
 use minimq_testkit::Program;
 
-use super::{AT_ONCE, INCOMPLETE, WAIT};
+use super::{AT_ONCE, WAIT};
+use crate::mqadmin::support::exit;
 use crate::processes::{Setup, TestCluster};
 
 const TOPIC: &str = "Orders";
@@ -199,7 +200,10 @@ async fn no_key_loses_its_order_wherever_a_resize_is_interrupted() {
     );
     let shrink = "topic resize Orders --queues 1 --ignore-group slow";
     cluster.switching(shrink).kill();
-    assert_eq!(repeat(&cluster, shrink).wait().code(), Some(INCOMPLETE));
+    assert_eq!(
+        repeat(&cluster, shrink).wait().code(),
+        Some(exit::INCOMPLETE)
+    );
     fail_over(&mut cluster, "a", TestCluster::stop);
     cluster.ok("deleteSubGroup -c DefaultCluster -g slow -r true");
     cluster.ok(&format!("{shrink} {AT_ONCE}"));

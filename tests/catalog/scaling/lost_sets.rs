@@ -1,6 +1,7 @@
 //! Sets that never return.
 
-use super::{AT_ONCE, REFUSED, UNREACHED, USAGE};
+use super::AT_ONCE;
+use crate::mqadmin::support::exit;
 use crate::processes::Setup;
 
 #[test]
@@ -10,12 +11,12 @@ fn two_sets_that_are_lost_during_a_pause_can_be_retired() {
     cluster.ok("topic create Logs --queues 1");
     cluster.fails_with(
         "broker drain broker-a --without broker-b",
-        REFUSED,
+        exit::REFUSED,
         "has a master",
     );
     cluster.fails_with(
         "broker drain broker-a --without broker-a",
-        USAGE,
+        exit::USAGE,
         "--abandon all",
     );
     cluster.ok("topic create Orders --queues 1 --set order=true");
@@ -29,7 +30,7 @@ fn two_sets_that_are_lost_during_a_pause_can_be_retired() {
     // No set would take the messages of Logs.
     cluster.fails_with(
         "broker drain broker-a --wait 1s",
-        UNREACHED,
+        exit::UNREACHED,
         "broker-b has no master",
     );
 
@@ -37,7 +38,7 @@ fn two_sets_that_are_lost_during_a_pause_can_be_retired() {
     cluster.ok(&format!("topic resize Orders --abort {without}"));
     cluster.fails_with(
         &format!("topic resize Logs --sets broker-a {without}"),
-        UNREACHED,
+        exit::UNREACHED,
         "cannot tell what is left",
     );
     cluster.ok(&format!(

@@ -16,7 +16,6 @@ use minimq_protocol::header::SendMessageRequest;
 use minimq_protocol::{Command, name};
 use minimq_testkit::Program;
 
-use super::{INCOMPLETE, NOT_FOUND, REFUSED, UNREACHED, USAGE};
 use crate::mqadmin::support::WAIT;
 use crate::processes::TestCluster;
 

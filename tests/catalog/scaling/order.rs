@@ -5,7 +5,8 @@ use minimq_protocol::code::request;
 use minimq_protocol::header::WITH_ABSENT_SETS;
 use serde_json::json;
 
-use super::{INCOMPLETE, REFUSED, WAIT, request_with};
+use super::{WAIT, request_with};
+use crate::mqadmin::support::exit;
 use crate::processes::Setup;
 
 /// Not sorted, so that it cannot be rebuilt from the queues.
@@ -27,7 +28,7 @@ fn an_order_configuration_moves_into_the_catalog_and_outlasts_the_name_servers()
     });
     cluster.fails_with(
         "updateOrderConf -t Orders -m put -v broker-a:2;broker-b:2",
-        INCOMPLETE,
+        exit::INCOMPLETE,
         "move keys",
     );
     cluster.settle();
@@ -114,7 +115,7 @@ fn an_order_configuration_names_only_queues_that_exist() {
     cluster.ok(&put(ORDER));
     cluster.ok("cluster init");
     for (value, words) in mistakes {
-        cluster.fails_with(&put(value), REFUSED, words);
+        cluster.fails_with(&put(value), exit::REFUSED, words);
     }
     assert_eq!(cluster.order_config_at("n0", "Orders"), ORDER);
 }
@@ -125,7 +126,7 @@ fn an_order_configuration_that_is_stored_otherwise_is_no_success() {
     cluster.ok("topic create Orders --queues 2 --set order=true");
     let run = cluster.run(&format!("updateOrderConf -t Orders -m put -v {ORDER}"));
     assert!(
-        run.status == INCOMPLETE && !run.out.contains("success"),
+        run.status == exit::INCOMPLETE && !run.out.contains("success"),
         "{run:?}"
     );
 }

@@ -3,7 +3,8 @@
 use minimq_protocol::code::request;
 use minimq_testkit::Program;
 
-use super::{AT_ONCE, INCOMPLETE, NOT_FOUND, REFUSED, UNREACHED, USAGE, request_with};
+use super::{AT_ONCE, request_with};
+use crate::mqadmin::support::exit;
 use crate::processes::Setup;
 
 #[test]
@@ -11,19 +12,27 @@ fn old_queues_stay_readable_until_nothing_is_left_in_them() {
     let cluster = Setup::sets("ab").start_without_catalog();
     cluster.fails_with(
         "topic resize Logs --queues 2",
-        REFUSED,
+        exit::REFUSED,
         "mqadmin cluster init",
     );
     cluster.ok("cluster init");
     cluster.ok("group create billing");
     // First use gives the topic no entry.
     cluster.stores("a", "Logs", 0, &[]);
-    cluster.fails_with("topic resize Logs", USAGE, "--queues");
-    cluster.fails_with("topic resize Logs --abort", REFUSED, "nothing to undo");
-    cluster.fails_with("topic resize Lost --queues 2", NOT_FOUND, "no topic Lost");
+    cluster.fails_with("topic resize Logs", exit::USAGE, "--queues");
+    cluster.fails_with(
+        "topic resize Logs --abort",
+        exit::REFUSED,
+        "nothing to undo",
+    );
+    cluster.fails_with(
+        "topic resize Lost --queues 2",
+        exit::NOT_FOUND,
+        "no topic Lost",
+    );
     cluster.fails_with(
         "topic resize Logs --sets broker-x --wait 0s",
-        NOT_FOUND,
+        exit::NOT_FOUND,
         "no set broker-x",
     );
     let grow = "topic resize Logs --queues 4 --sets broker-a,broker-b --route-wait 1h";
@@ -43,12 +52,12 @@ fn old_queues_stay_readable_until_nothing_is_left_in_them() {
         &["TIMER_DELAY_SEC=3600", "UNIQ_KEY=7F0000010001"],
     );
     let shrink = format!("topic resize Logs --queues 2 --sets broker-a {AT_ONCE}");
-    cluster.fails_with(&shrink, INCOMPLETE, "lag: 1 in Logs");
+    cluster.fails_with(&shrink, exit::INCOMPLETE, "lag: 1 in Logs");
     cluster.has_queues("Logs", "a:4/2 b:4/0");
     let described = cluster.ok("topic describe Logs");
     assert!(described.contains("leaves out empty queues"), "{described}");
     cluster.commit_billing("a", "Logs", 3, 1);
-    cluster.fails_with(&shrink, INCOMPLETE, "gone: timers: 1 in Logs");
+    cluster.fails_with(&shrink, exit::INCOMPLETE, "gone: timers: 1 in Logs");
     let recall = [
         ("producerGroup", "producers"),
         ("topic", "Logs"),
@@ -106,14 +115,18 @@ fn an_ordered_topic_stays_paused_until_one_command_finishes_or_undoes_its_resize
         "broker-a:2;broker-b:2"
     );
     cluster.refuses_sends("b", "Orders", "paused");
-    cluster.fails_with("topic resize Orders --queues 8", REFUSED, "another resize");
-    cluster.fails_with("broker drain broker-b", REFUSED, "another resize");
-    cluster.fails_with("updateTopic -b broker-a -t Orders", REFUSED, "resize");
+    cluster.fails_with(
+        "topic resize Orders --queues 8",
+        exit::REFUSED,
+        "another resize",
+    );
+    cluster.fails_with("broker drain broker-b", exit::REFUSED, "another resize");
+    cluster.fails_with("updateTopic -b broker-a -t Orders", exit::REFUSED, "resize");
     assert!(cluster.run("clusterDiagnose").out.contains("paused"));
 
     let mut second = Program::spawn(cluster.command(&format!("topic resize Orders {AT_ONCE}")));
     second.wait_for_output("lag: 2 of billing in Orders");
-    assert_eq!(first.wait().code(), Some(REFUSED));
+    assert_eq!(first.wait().code(), Some(exit::REFUSED));
     first.wait_for_output("this one stops");
     second.kill();
     cluster.kill("a");
@@ -123,7 +136,7 @@ fn an_ordered_topic_stays_paused_until_one_command_finishes_or_undoes_its_resize
     // An abort needs neither the new set nor the group.
     cluster.stop("b");
     cluster.switching("topic resize Orders --abort").kill();
-    cluster.fails_with("topic resize Orders", REFUSED, "being undone");
+    cluster.fails_with("topic resize Orders", exit::REFUSED, "being undone");
     cluster.ok(&format!("topic resize Orders --abort {AT_ONCE}"));
     assert_eq!(cluster.order_config_at("n2", "Orders"), "broker-a:2");
     cluster.stores("a", "Orders", 0, &[]);
@@ -147,7 +160,7 @@ async fn a_resize_that_gives_up_lets_sends_go_on() {
     let resize = "topic resize Orders --queues 2 --ordered --route-wait 0s --wait 5s";
     cluster.waits_for(&format!("{resize} --max-lag 0"), "a smaller lag");
     cluster.stores("a", "Orders", 0, &[]);
-    cluster.fails_with(resize, REFUSED, "The resize is undone");
+    cluster.fails_with(resize, exit::REFUSED, "The resize is undone");
     cluster.has_queues("Orders", "a:1/1");
     cluster.stores("a", "Orders", 0, &[]);
 }
@@ -189,7 +202,11 @@ fn a_name_server_that_fails_in_the_pause_holds_up_neither_the_resize_nor_its_abo
         );
     }
     // No new pause begins.
-    cluster.fails_with("topic resize Undone --queues 3 --wait 0s", UNREACHED, down);
+    cluster.fails_with(
+        "topic resize Undone --queues 3 --wait 0s",
+        exit::UNREACHED,
+        down,
+    );
     cluster.stores("a", "Undone", 0, &[]);
 }
 

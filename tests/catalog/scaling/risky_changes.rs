@@ -4,7 +4,7 @@ use minimq_protocol::code::request;
 use minimq_testkit::Program;
 use serde_json::{Value, json};
 
-use super::{AT_ONCE, INCOMPLETE, REFUSED};
+use super::AT_ONCE;
 use crate::processes::{Setup, TestCluster};
 
 #[derive(Clone, Copy)]
@@ -15,6 +15,7 @@ enum Reaction {
     /// Starts a resize, which pauses the sends to an ordered topic until it has ended.
     Resizes,
 }
+use crate::mqadmin::support::exit;
 use Reaction::{Fails, Resizes, Warns};
 
 /// One setting of a topic or group, and what the commands say about it.
@@ -87,8 +88,8 @@ impl Case {
 #[test]
 #[ignore = "runs hundreds of commands; .ci/run runs it"]
 fn each_risk_is_found_through_each_command() {
-    let needs_flag = [Fails(REFUSED), Warns, Warns, Warns];
-    let removes = [Fails(REFUSED), Warns, Warns, Fails(INCOMPLETE)];
+    let needs_flag = [Fails(exit::REFUSED), Warns, Warns, Warns];
+    let removes = [Fails(exit::REFUSED), Warns, Warns, Fails(exit::INCOMPLETE)];
     let case = |noun, key, value: Value, flat_option, words, reactions| Case {
         noun,
         key,
@@ -163,7 +164,12 @@ fn each_risk_is_found_through_each_command() {
             1.into(),
             "-r ",
             "timers: 1",
-            [Fails(REFUSED), Fails(REFUSED), Warns, Fails(INCOMPLETE)],
+            [
+                Fails(exit::REFUSED),
+                Fails(exit::REFUSED),
+                Warns,
+                Fails(exit::INCOMPLETE),
+            ],
         ),
     ];
     let cluster = Setup::sets("a").start_without_catalog();

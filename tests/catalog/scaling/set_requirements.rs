@@ -2,8 +2,9 @@
 
 use tempfile::TempDir;
 
-use super::{AT_ONCE, INCOMPLETE, REFUSED, WAIT};
+use super::{AT_ONCE, WAIT};
 use crate::mqadmin::filters::modulo;
+use crate::mqadmin::support::exit;
 use crate::processes::{Setup, TestCluster};
 
 fn add_set_with_archive(cluster: &mut TestCluster, set: &str, archive: &TempDir) {
@@ -60,12 +61,12 @@ fn messages_that_a_set_cannot_archive_are_left_at_it() {
     cluster.stores("b", "Kept", 0, &[]);
     cluster.fails(
         "topic alter Kept -b broker-a --set reserve.time=365d",
-        INCOMPLETE,
+        exit::INCOMPLETE,
     );
     cluster.ok(&format!("broker drain broker-b {AT_ONCE}"));
     cluster.fails_with(
         "broker retire broker-b --abandon lag",
-        REFUSED,
+        exit::REFUSED,
         "archived: 1 in Kept",
     );
 }
@@ -87,7 +88,7 @@ fn a_set_that_has_lost_its_store_does_not_take_its_archive_for_empty() {
     let unknown = "archived: an unknown number";
     cluster.fails_with(
         &format!("topic resize Kept --sets broker-b {AT_ONCE}"),
-        INCOMPLETE,
+        exit::INCOMPLETE,
         unknown,
     );
     cluster.ok(&format!("broker drain broker-a {AT_ONCE}"));
@@ -97,7 +98,7 @@ fn a_set_that_has_lost_its_store_does_not_take_its_archive_for_empty() {
     cluster.ok("topic delete Kept");
     cluster.wipe("a");
     cluster.start("a");
-    cluster.fails_with("broker retire broker-a", REFUSED, unknown);
+    cluster.fails_with("broker retire broker-a", exit::REFUSED, unknown);
     cluster.ok("broker retire broker-a --abandon archived,lag");
 }
 
@@ -112,7 +113,7 @@ fn a_wiped_set_does_not_retire_as_empty_and_counts_again_with_its_own_store() {
     std::fs::rename(&store, &unmounted).unwrap();
     for _ in 0..2 {
         cluster.start("a");
-        cluster.fails_with("broker retire broker-a", REFUSED, "an empty store");
+        cluster.fails_with("broker retire broker-a", exit::REFUSED, "an empty store");
         cluster.stop("a");
     }
 
@@ -120,7 +121,7 @@ fn a_wiped_set_does_not_retire_as_empty_and_counts_again_with_its_own_store() {
     std::fs::rename(&unmounted, &store).unwrap();
     cluster.start("a");
     WAIT.until("the count of the own store", || {
-        let refusal = cluster.fails("broker retire broker-a", REFUSED);
+        let refusal = cluster.fails("broker retire broker-a", exit::REFUSED);
         refusal.contains("lag: 1 in Orders") && !refusal.contains("an empty store")
     });
 }
@@ -138,5 +139,5 @@ fn a_set_that_has_kept_only_its_settings_does_not_retire_as_empty() {
     std::fs::rename(old.join("config"), store.join("config")).unwrap();
     cluster.start("a");
     cluster.ok("cluster join broker-a");
-    cluster.fails_with("broker retire broker-a", REFUSED, "an empty store");
+    cluster.fails_with("broker retire broker-a", exit::REFUSED, "an empty store");
 }
