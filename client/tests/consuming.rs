@@ -84,7 +84,6 @@ async fn failed_messages_are_delivered_again_and_rejected_ones_are_not() {
                 .push((body.clone(), message.attempts(), message.topic().to_owned()));
             match (body.as_str(), message.attempts()) {
                 ("again", 0) => Outcome::RetryAtLevel(1),
-                ("panic", 0) => panic!("a handler that panics"),
                 ("reject", _) => Outcome::Reject,
                 _ => Outcome::Done,
             }
@@ -110,7 +109,7 @@ async fn failed_messages_are_delivered_again_and_rejected_ones_are_not() {
                 .map(|queue| queue.max_offset)
                 .sum::<i64>()
                 == 1
-        }) || client.route("%DLQ%retries-consumer").await.is_ok()
+        })
     })
     .await;
     assert_eq!(
@@ -301,14 +300,14 @@ async fn broadcast_reaches_all_members_and_continues_at_the_stored_offset() {
     cluster.topic("news", 2).await;
     let client = cluster.client().await;
     let producer = producer(&client, "test-producer").await;
-    let consume = async |client: &Client, group: &'static str, seen: &Seen| {
-        let builder = reading(client, group, "news").broadcast(true);
+    let consume = async |client: &Client, seen: &Seen| {
+        let builder = reading(client, "news-group", "news").broadcast(true);
         builder.run(writing(seen)).await.unwrap()
     };
     let (one, two) = (Seen::default(), Seen::default());
     let other = cluster.client().await;
-    let first = consume(&client, "news-1", &one).await;
-    let second = consume(&other, "news-2", &two).await;
+    let first = consume(&client, &one).await;
+    let second = consume(&other, &two).await;
     for n in 0..6 {
         producer
             .send(Message::new("news", format!("{n}")))
@@ -320,7 +319,7 @@ async fn broadcast_reaches_all_members_and_continues_at_the_stored_offset() {
     first.shutdown().await;
     producer.send(Message::new("news", "new")).await.unwrap();
     let again = Seen::default();
-    let first = consume(&client, "news-1", &again).await;
+    let first = consume(&client, &again).await;
     WAIT.until_async("the new one comes", async || again.len() == 1)
         .await;
     assert_eq!(again.bodies(), ["new"]);

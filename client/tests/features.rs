@@ -392,6 +392,7 @@ async fn a_group_begins_at_the_configured_position() {
     WAIT.until_async("the new one comes", async || seen.count("new") == 1)
         .await;
     consumer.shutdown().await;
+    assert_eq!(seen.count("old"), 0);
     // Brokers make every new group read a young queue from its first message on. This group has an offset, so it
     // continues there.
     let again = Seen::default();

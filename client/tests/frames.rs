@@ -449,7 +449,7 @@ async fn without_a_filter_server_the_consumer_waits_between_attempts() {
             .filter(|one| one.ext.get("topic") == Some("FilterF"))
             .count()
     };
-    WAIT.until_async("four queues", async || consumer.assignment().len() == 5)
+    WAIT.until_async("five queues", async || consumer.assignment().len() == 5)
         .await;
     let (begun, before) = (std::time::Instant::now(), routes());
     WAIT.until_async("it looks for one again", async || routes() >= before + 2)

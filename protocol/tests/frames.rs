@@ -93,7 +93,7 @@ fn one_signed_send_reads_the_same_from_both_encodings() {
     let mut json = BytesMut::from(&unhex("0000014c00000146")[..]);
     json.extend_from_slice(SEND_JSON_HEADER.as_bytes());
     json.extend_from_slice(b"hi");
-    let json = frame::parse(json.freeze()).expect("D3");
+    let json = frame::parse(json.freeze()).expect("a send with a JSON header");
     let binary = parse(SEND);
     assert_eq!(binary.to_frame(), unhex(SEND));
     assert_eq!(

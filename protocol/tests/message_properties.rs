@@ -234,13 +234,19 @@ proptest! {
 
     #[test]
     fn a_signature_covers_every_value_and_the_body(
-        fields in vec(("[a-z]{1,4}", "\\PC{0,6}"), 1..6),
+        fields in prop::collection::btree_map("[a-z]{1,4}", "\\PC{0,6}", 1..6),
         body in vec(any::<u8>(), 0..20),
     ) {
         let key = SigningKey::new("a secret");
         let pairs = || fields.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let signature = key.sign(pairs(), &body);
-        prop_assert!(key.verify(pairs().rev().collect::<Vec<_>>().into_iter().rev(), &body, &signature));
+        prop_assert!(key.verify(pairs().rev(), &body, &signature));
+        for name in fields.keys() {
+            let mut changed = fields.clone();
+            changed.get_mut(name).unwrap().push('x');
+            let changed_pairs = changed.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+            prop_assert!(!key.verify(changed_pairs, &body, &signature));
+        }
         let mut changed = body.clone();
         changed.push(0);
         prop_assert!(!key.verify(pairs(), &changed, &signature));

@@ -100,8 +100,7 @@ fn tables_have_the_stock_headings_in_the_stock_order() {
         // A repeated table repeats its headings.
         let mut stock = headings(stock);
         stock.dedup();
-        let count = headings(&own).len();
-        assert_eq!(headings(&own), stock[..count.min(stock.len())], "{line}");
+        assert_eq!(headings(&own), stock, "{line}");
         assert!(!rows(&own).is_empty(), "{line}: {own}");
     }
     let own = lab.ok(&format!("queryMsgTraceById -i {id}"));

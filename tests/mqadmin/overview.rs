@@ -44,7 +44,8 @@ fn status_shows_name_servers_brokers_filter_servers_and_groups_on_one_screen() {
         ["DefaultCluster", "broker-a", "master", lab.broker(0)],
         "{text}"
     );
-    assert!(row.contains(&"V4_9_8") || row.len() >= 9, "{text}");
+    let version = concat!("V4_9_8/minimq-", env!("CARGO_PKG_VERSION"));
+    assert!(row.contains(&version), "{text}");
     let json = lab.json("status");
     assert_eq!(
         json["nameServers"],

@@ -343,6 +343,8 @@ async fn a_damaged_set_waits_for_all_members_and_loses_only_what_none_of_them_ha
     WAIT.until("the messages", || {
         heard.has("lost by two") && heard.has("sound")
     });
+    // The damage has flipped one bit of the first letter.
+    assert!(!heard.has("most by all"), "a damaged message was delivered");
     heard.end().await;
 }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_protocol::message::{MessageView, PHYSICAL_OFFSET_AT};
+use minimq_protocol::message::{MessageView, PHYSICAL_OFFSET_AT, SEAL_LEN};
 use minimq_store::internal::{self, Patch};
 use minimq_store::io::{Disk, Operation, RealDisk, SimulatedDisk};
 use minimq_store::{
@@ -110,7 +110,8 @@ fn crash_before_flush<T>(config: &StoreConfig, work: impl FnOnce(&Store) -> T) -
 
 #[test]
 fn a_record_without_properties_that_has_lost_the_end_of_its_topic_is_cut() {
-    for lost in 3..=7 {
+    // The record ends with its topic, the length of its properties, and its seal.
+    for lost in 3..="Topic".len() as i64 + 2 + SEAL_LEN as i64 {
         let folder = tempfile::tempdir().unwrap();
         let (config, _) = cases_store(folder.path());
         let torn = crash_before_flush(&config, |store| {

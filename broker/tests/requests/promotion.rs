@@ -292,11 +292,15 @@ async fn a_delayed_message_does_not_bring_back_a_topic_that_the_new_master_has_d
     let master = Harness::start(&settings).await;
     assert_eq!(elect(&master, true).await.code, 0);
     master.send("GONE", &[("DELAY", "1")], "later").await;
-    let sent_until = end(&master);
+    // Messages of one delay level leave their queue in order.
+    master.send("KEPT", &[("DELAY", "1")], "after it").await;
     let header = DeleteTopicRequest { topic: "GONE" };
     let delete = Command::request_with(request::DELETE_TOPIC_IN_BROKER, &header);
     assert_eq!(master.call(delete).await.code, 0);
-    until_async("the delivery", async || end(&master) > sent_until).await;
+    until_async("the delivery", async || {
+        master.messages("KEPT", 0).await.pop()
+    })
+    .await;
     assert!(!master.broker.topics.contains("GONE"));
     master.stop().await;
 }

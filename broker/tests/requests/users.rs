@@ -171,7 +171,7 @@ async fn a_shorter_time_needs_the_right_to_delete_the_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wrong_requests_get_the_codes_of_rocketmq_and_change_nothing() {
+async fn wrong_requests_get_the_codes_of_rocketmq() {
     let broker = Harness::start(&KEYS).await;
     // 16 is `NO_PERMISSION`, and 29 is `INVALID_PARAMETER`. The user exists from the first valid `new_user` on.
     for (request, code) in [

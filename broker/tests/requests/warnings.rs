@@ -49,7 +49,7 @@ async fn a_client_id_used_at_two_addresses_is_logged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_that_subscribe_differently_are_logged_and_listed() {
+async fn members_that_subscribe_differently_are_logged() {
     warnings();
     let broker = Harness::start(&[]).await;
     broker

@@ -378,7 +378,7 @@ fn a_filter_can_read_all_data_of_a_message() {
         )
     };
     assert_eq!(property(0, 6, b"green"), 5);
-    assert_eq!(property(14, 4, b""), ABSENT);
+    assert_eq!(property(13, 4, b""), ABSENT);
     // No more than the room given is written.
     assert_eq!(
         answer_of("property", &constants(&[0, 6, OUT, 2]), b"gr\0\0", &m),
@@ -715,7 +715,7 @@ fn a_filter_without_users_is_removed() {
 }
 
 #[test]
-fn logging_is_bounded_and_accepts_any_pointer() {
+fn logging_accepts_any_pointer_and_length() {
     let code = "(call $log (i32.const 2) (i32.const 0) (i32.const 65536))
         (call $log (i32.const 9) (i32.const -1) (i32.const -1)) i32.const 1";
     let filter = engine()

@@ -235,7 +235,7 @@ async fn bad_pointers_to_every_host_function_are_answered_and_nothing_more() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bodies_of_any_bytes_are_refused_as_uploads() {
+async fn a_damaged_upload_is_installed_or_refused_with_a_reason() {
     let broker = FakeBroker::start(|_| Some(answer(response::PULL_NOT_FOUND, 0, Vec::new())));
     let server = filter_server(&broker.addr(), &[]).await;
     let member = Member::new(server.local_addr(), "CG", "T");

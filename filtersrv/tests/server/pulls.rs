@@ -220,7 +220,6 @@ async fn answers_of_the_broker_are_passed_on_by_their_code() {
             20 => answer(response::PULL_RETRY_IMMEDIATELY, 25, Vec::new()),
             21 => answer(response::PULL_OFFSET_MOVED, 500, Vec::new()),
             24 => Command::request(response::SUBSCRIPTION_NOT_EXIST).with_remark("no subscription"),
-            offset @ 100.. => answer(response::SUCCESS, offset - 100, records(offset, 1)),
             _ => Command::request(response::SUCCESS),
         })
     });
@@ -470,10 +469,9 @@ async fn a_batch_that_exceeds_its_time_limit_is_answered_partly() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pulls_and_their_bytes_are_bounded_by_group_and_in_all() {
+async fn pulls_are_bounded_by_group_and_in_all() {
     let broker = FakeBroker::start(|pull| match pull.topic {
         "held" => None,
-        "large" => Some(answer(response::SUCCESS, 1, vec![7; 100_000])),
         _ => Some(answer(response::PULL_NOT_FOUND, 0, Vec::new())),
     });
     let server = filter_server(&broker.addr(), &["maxPullsPerGroup=2", "maxPulls=3"]).await;

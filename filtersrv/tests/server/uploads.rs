@@ -187,7 +187,7 @@ fn base64(bytes: &[u8]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_module_of_many_groups_is_uploaded_at_once_and_compiled_once() {
+async fn many_groups_upload_one_module_at_once() {
     let broker = empty_broker();
     let server = filter_server(&broker.addr(), &[]).await;
     // Some ten thousand instructions: long enough to be uploaded while it is being compiled.
