@@ -88,8 +88,8 @@ fn only_doubtful_logs_are_left(set: &SimulatedSet) -> bool {
     let (in_sync_hosts, mut others): (Vec<_>, Vec<_>) =
         running.partition(|host| in_sync.contains(&(host.id as i64)));
     others.retain(|host| host.broker().log.end() >= set.audit.position());
-    // A log that was doubtful at the election may have caught up since. But the name servers learn that only from the
-    // master, and until then cannot rule out that the master has acknowledged messages alone.
+    // A log that was doubtful at the election may have caught up since. But the name servers go by the in-sync set,
+    // to which only the master can add it.
     others.retain(|host| !set.doubtful_when_last_chosen.contains(&host.id));
     let candidates = if in_sync_hosts.is_empty() {
         others
