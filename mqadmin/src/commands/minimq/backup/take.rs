@@ -176,8 +176,9 @@ impl Copier<'_> {
 
     /// How many bytes of these ranges are not in a part file yet.
     fn new_bytes_in(&self, ranges: &[Range<i64>]) -> i64 {
-        let is_new = |range: &Range<i64>| !self.listing.contains_key(&Part::name_of(range.clone()));
-        let new = ranges.iter().cloned().filter(is_new);
+        let is_stored =
+            |range: &Range<i64>| self.listing.contains_key(&Part::name_of(range.clone()));
+        let new = ranges.iter().filter(|range| !is_stored(range));
         new.map(|range| range.end - range.start).sum()
     }
 
