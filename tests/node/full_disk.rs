@@ -58,10 +58,14 @@ async fn a_node_on_a_full_disk_runs_deletes_what_has_expired_starts_and_recovers
     machines.node(1).kill();
     fill();
     machines.node(1).spawn_again();
-    machines.node(1).wait_for_output("the disk is full");
     let probe = format!("probe {}", machines.ports[1] + BROKER_METRICS_OFFSET);
+    let mut groups = 0;
     WAIT.until("probe and health name the disk", || {
         fill();
+        // The broker frees some room at its start, in which the name server may have written all that it had. A change
+        // of the catalog gives it more to write. The command can fail while the name servers elect a leader.
+        groups += 1;
+        machines.run(&format!("group create G{groups}"));
         let health = machines.run("cluster health").out;
         finish(&mut machines.minimq(&probe))
             .out
@@ -72,6 +76,7 @@ async fn a_node_on_a_full_disk_runs_deletes_what_has_expired_starts_and_recovers
             && health.contains("cannot write its Raft log")
             && !health.contains("start the other name servers")
     });
+    machines.node(1).wait_for_output("the disk is full");
 
     machines.assert_health(
         "3 of 3 nodes run. Sends work, but may not survive the loss of a node.",
