@@ -8,7 +8,7 @@ use std::process::{Command as Process, Output};
 use minimq_protocol::body::ArchiveCheck;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::SendMessageRequest;
-use minimq_protocol::message::{SEAL_LEN, Verdict, VerifyBody, check};
+use minimq_protocol::message::{SEAL_LEN, Verdict, VerifyBody, body_at, check};
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_protocol::{Command, crc};
 use minimq_testkit::Program;
@@ -23,7 +23,7 @@ const FILES: [&str; 2] = ["mappedFileSizeCommitLog=65536", "maxHashSlotNum=1000"
 const IN_MAGIC_CODE: usize = 5;
 const CRC_AT: usize = 8;
 const IN_BORN_TIME: usize = 47;
-const BODY_AT: usize = 88;
+const BODY_AT: usize = body_at(0);
 const IN_FIRST_CHANGE: usize = 120;
 
 /// The exit status of `storeVerify` for a damaged store.

@@ -175,7 +175,7 @@ mod tests {
     use super::*;
     use minimq_protocol::body::{BrokerData, QueueData};
 
-    const READ_WRITE: i32 = perm::READ | perm::WRITE;
+    use minimq_protocol::internal::READ_WRITE;
 
     fn queues(broker: &str, perm: i32, read: i32, write: i32) -> QueueData {
         QueueData {

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use minimq_protocol::body::{DataVersion, Flavour, TopicList};
 use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::READ_WRITE;
 use minimq_protocol::internal::gateway::{CLIENT_FIELD, OPEN_ACCESS_FIELD};
 use minimq_protocol::version::V3_0_11;
 use minimq_protocol::{Command, SerializeType, perm};
@@ -13,7 +14,6 @@ use super::harness::{
 };
 
 const UNKNOWN_CODE: i32 = 999;
-const READ_WRITE: i32 = perm::READ | perm::WRITE;
 const BOTH: [SerializeType; 2] = [SerializeType::Json, SerializeType::Rocketmq];
 
 fn addrs(peer: &mut Peer, topic: &str) -> Vec<(i64, String)> {

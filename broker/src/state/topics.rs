@@ -6,6 +6,7 @@ use std::sync::Arc;
 use minimq_protocol::body::{
     BodyError, DataVersion, FullTopicTable, TopicConfig, TopicConfigWrapper, TopicExtras,
 };
+use minimq_protocol::internal::READ_WRITE;
 use minimq_protocol::internal::attributes::{AttributeError, Owner};
 use minimq_protocol::{name, perm};
 
@@ -37,8 +38,6 @@ impl Item for TopicConfig {
 
 /// All topics of the broker.
 pub type TopicTable = Table<TopicConfig>;
-
-const READ_WRITE: i32 = perm::READ | perm::WRITE;
 
 impl TopicTable {
     /// The larger of a topic's read and write queue counts. 0 if there is no such topic.

@@ -4,7 +4,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use minimq_protocol::message::{MessageView, RecordFields};
+use minimq_protocol::message::{MessageView, RecordFields, body_at};
 use minimq_store::internal::{self, log_losses};
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
 use minimq_store::{AppendResult, FlushDiskType, Store, StoreClock, StoreConfig, StoreError};
@@ -14,7 +14,7 @@ use crate::support::store::{append, bodies, log_bytes};
 use crate::support::{message, small_config};
 
 const LOG: &str = "/s/commitlog/00000000000000000000";
-const BODY_AT: usize = 88;
+const BODY_AT: usize = body_at(0);
 /// Values of `is_member`, which says whether a store is replicated.
 const MEMBER: bool = true;
 const STANDALONE: bool = false;

@@ -13,6 +13,7 @@ use minimq_protocol::header::{
     QueryDataVersionRequest, RegisterBrokerRequest, RegisterFilterServerRequest, TAKES_PARTS,
     UnRegisterBrokerRequest,
 };
+use minimq_protocol::internal::READ_WRITE;
 use minimq_protocol::{Command, perm};
 use minimq_remoting::{
     Answers, Connection, Responder, Server, ServerConfig, ServerHandle, Service,
@@ -22,8 +23,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::support::{Harness, TIMEOUT, new_client, pull_request, send_request};
-
-const READ_WRITE: i32 = perm::READ | perm::WRITE;
 
 /// A fake name server that accepts and records all requests.
 #[derive(Clone, Default)]

@@ -7,6 +7,7 @@ use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::body::{HeartbeatData, LockBatchBody, MessageQueue, ProducerData};
 use minimq_protocol::code::request::*;
 use minimq_protocol::header::{PullMessageResponse, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK};
+use minimq_protocol::message::body_at;
 use minimq_protocol::properties::MAX_PROPERTIES_LEN;
 use minimq_protocol::{Command, name};
 use minimq_remoting::{Client, ClientConfig, Credentials};
@@ -333,8 +334,6 @@ async fn only_who_may_send_to_its_topic_is_asked_about_a_transaction_and_ends_it
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_inside_a_body_is_no_message() {
-    /// Where the body begins in a record with IPv4 addresses.
-    const BODY_AT: i64 = 88;
     let (broker, ann, bob) = start(&[]).await;
     let bobs = bob.send(BOBS, &HALF).await;
     let own = ann.send(ANNS, &HALF).await;
@@ -342,7 +341,7 @@ async fn a_record_inside_a_body_is_no_message() {
     broker.broker.settle().await;
     let inner = Half {
         queue_offset: bobs.queue_offset,
-        physical: broker.broker.store.log().max_offset().get() + BODY_AT,
+        physical: broker.broker.store.log().max_offset().get() + body_at(0) as i64,
     };
     // Ann sends a body that is a forged record: a half message of her topic, with the queue offset of Bob's.
     let mut fields = model.fields();

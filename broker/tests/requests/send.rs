@@ -1,15 +1,14 @@
 //! What a send stores, and how it is answered.
 
+use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::READ_WRITE;
 use minimq_protocol::properties::name as property;
-use minimq_protocol::{Command, perm};
 use minimq_testkit::wait::until_async;
 use tokio::io::AsyncWriteExt;
 
 use super::support::Harness;
 use super::support::wire::*;
-
-const READ_WRITE: i32 = perm::READ | perm::WRITE;
 
 /// Delay levels above the highest count as the highest. 0 and negative levels mean no delay. A level that is not a
 /// number is refused.

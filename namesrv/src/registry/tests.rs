@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use minimq_protocol::body::{DataVersion, Flavour, TopicConfig, TopicRouteData};
+use minimq_protocol::internal::READ_WRITE;
 use minimq_protocol::perm::{INHERIT, READ, WRITE};
 
 use super::*;
 
 mod parts;
-
-const READ_WRITE: i32 = READ | WRITE;
 
 /// Every broker has topics from the start.
 const SYSTEM_TOPICS: [&str; 2] = ["S1", "S2"];

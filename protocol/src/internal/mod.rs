@@ -37,6 +37,9 @@ pub fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
         .ok_or_else(|| format!("\"{text}\" is not a length of time: use 500ms, 90s, 1h30m or 300d"))
 }
 
+/// The permission of an ordinary topic.
+pub const READ_WRITE: i32 = crate::perm::READ | crate::perm::WRITE;
+
 /// The broker id of a master in routes. All other ids belong to slaves.
 pub const MASTER_ID: i64 = 0;
 

@@ -5,6 +5,7 @@
 use minimq_common::acl::internal::is_retry_or_dlq_topic;
 use minimq_protocol::code::response;
 use minimq_protocol::header::with_error;
+use minimq_protocol::internal::READ_WRITE;
 use minimq_protocol::internal::verdicts::FILTER_FAILED_AT;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
@@ -23,7 +24,6 @@ use crate::waiting::copy_fits;
 
 use super::{LETTER_QUEUE_ID, Retries};
 
-const READ_WRITE: i32 = perm::READ | perm::WRITE;
 const NO_DELAY: i32 = 0;
 
 pub(crate) struct SendBack<'s> {

@@ -4,9 +4,8 @@ use minimq_protocol::body::{AclInfo, UserInfo};
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::map::{Entry, Opaque};
 
+use super::BY_SUPER;
 use crate::acl::internal::{CatalogUsers, UserError, Users};
-
-const BY_SUPER: bool = true;
 
 fn catalog_with(value: &str) -> Content {
     let entry = Entry::new("user/app".to_owned(), 1, Opaque(value.to_owned()));

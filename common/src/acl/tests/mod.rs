@@ -19,6 +19,8 @@ mod commands;
 mod files;
 mod policies;
 
+const BY_SUPER: bool = true;
+
 const FILE: &str = "
 globalWhiteRemoteAddresses:
   - 10.1.2.*

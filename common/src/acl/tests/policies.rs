@@ -6,8 +6,6 @@ use minimq_protocol::header::{CheckAccessRequest, SdkCaller};
 use super::*;
 use crate::acl::internal::*;
 
-const BY_SUPER: bool = true;
-
 fn open_users(folder: &Path, change: impl FnOnce(&mut UserSettings)) -> AccessControl {
     let mut users = UserSettings {
         file: folder.join(USERS_FILE),
