@@ -17,7 +17,7 @@ use crate::archive_change::{ArchiveEdit, ArchiveOwner};
 use crate::catalog_change::CatalogCopyEdit;
 use crate::compat_encoding::{from_compat_form, to_compat_form};
 use crate::expiry_change::ExpiryEdit;
-use crate::group_change::{DroppedTopic, Fork, Jumps, LateStart, Seek};
+use crate::group_change::{DroppedTopic, Fork, Jumps, LateStart, PendingQueues};
 use crate::in_flight_change::{PendingRun, Step};
 
 /// Timers are grouped by queue offset into *blocks*. Each timer of a block has one bit of a `u128`; the first timer has
@@ -69,7 +69,9 @@ pub enum Change {
     /// A group no longer subscribes to a topic for which it has offsets, or subscribes to it again.
     DroppedTopic(DroppedTopic),
     /// An operator has moved a group's offsets, or the group's consumers have begun to use the moved offsets.
-    Seek(Seek),
+    Seek(PendingQueues),
+    /// A group had offsets in a topic that was deleted, or has begun to read the next topic with that name.
+    FormerReader(PendingQueues),
     /// Records which messages a group has skipped.
     Jumps(Jumps),
     /// The log has lost its end, and a master has continued it from what was left.
@@ -189,6 +191,7 @@ impl Change {
             | Self::LateStart(_)
             | Self::DroppedTopic(_)
             | Self::Seek(_)
+            | Self::FormerReader(_)
             | Self::Jumps(_)
             | Self::Fork(_)
             | Self::QueueEnds { .. } => {

@@ -10,7 +10,7 @@ use minimq_archive::QueueRange;
 use crate::archive_change::ArchiveEdit;
 use crate::change::Change;
 use crate::expiry_change::ExpiryEdit;
-use crate::group_change::{DroppedTopic, Fork, Jumps, LateStart, Seek};
+use crate::group_change::{DroppedTopic, Fork, Jumps, LateStart, PendingQueues};
 
 /// The reserved group whose offsets encode `QueueEnds`. After writing them, a snapshot deletes this group's offsets,
 /// because an earlier release would keep them as real offsets.
@@ -19,6 +19,7 @@ pub const QUEUE_ENDS_GROUP: &str = "minimq.queueEnds";
 const LATE_START_GROUP: &str = "minimq.lateStart";
 const DROPPED_TOPIC_GROUP: &str = "minimq.droppedTopic";
 const SEEK_GROUP: &str = "minimq.seek";
+const FORMER_READER_GROUP: &str = "minimq.formerReader";
 const JUMPS_GROUP: &str = "minimq.jumps";
 const FORK_GROUP: &str = "minimq.fork";
 /// An `ExpiryEdit` is stored as a `FilterDeleted` whose filter name has this prefix. Its version, 0, is unused.
@@ -44,6 +45,7 @@ pub(crate) fn to_compat_form(change: &Change) -> Option<Change> {
         Change::LateStart(start) => as_offsets_deleted(LATE_START_GROUP, start.to_text()),
         Change::DroppedTopic(dropped) => as_offsets_deleted(DROPPED_TOPIC_GROUP, dropped.to_text()),
         Change::Seek(seek) => as_offsets_deleted(SEEK_GROUP, seek.to_text()),
+        Change::FormerReader(reader) => as_offsets_deleted(FORMER_READER_GROUP, reader.to_text()),
         Change::Jumps(jumps) => as_offsets_deleted(JUMPS_GROUP, jumps.to_text()),
         Change::Fork(fork) => as_offsets_deleted(FORK_GROUP, fork.to_text()),
         Change::Expiry(edit) => {
@@ -89,7 +91,8 @@ pub(crate) fn from_compat_form(stored: &Change) -> Option<Change> {
         } => match group.as_str() {
             LATE_START_GROUP => Change::LateStart(LateStart::parse(text)?),
             DROPPED_TOPIC_GROUP => Change::DroppedTopic(DroppedTopic::parse(text)?),
-            SEEK_GROUP => Change::Seek(Seek::parse(text)?),
+            SEEK_GROUP => Change::Seek(PendingQueues::parse(text)?),
+            FORMER_READER_GROUP => Change::FormerReader(PendingQueues::parse(text)?),
             JUMPS_GROUP => Change::Jumps(Jumps::parse(text)?),
             FORK_GROUP => Change::Fork(Fork::parse(text)?),
             _ => return None,

@@ -71,10 +71,9 @@ impl LateStart {
     }
 }
 
-/// Adds queues to the table of seeks, or removes some. A queue is in that table from the time an operator moves the
-/// group's offset there until the consumers use the new offset.
+/// Adds queues in which the broker waits for a group's consumers to use a new offset, or removes some.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seek {
+pub struct PendingQueues {
     pub group: String,
     pub topic: String,
     pub queue_ids: BTreeSet<i32>,
@@ -82,7 +81,7 @@ pub struct Seek {
     pub is_pending: bool,
 }
 
-impl Seek {
+impl PendingQueues {
     /// Four lines: whether it is pending, the queue ids, topic and group.
     pub(crate) fn to_text(&self) -> String {
         let ids = Vec::from_iter(self.queue_ids.iter().map(i32::to_string)).join(" ");

@@ -48,7 +48,7 @@ pub use corrections::{Correction, Corrections};
 pub use expiry_change::{ExpiryEdit, RetentionPeriod};
 pub use gap::{Gap, GapCause};
 pub use gap_file::GapFile;
-pub use group_change::{DroppedTopic, Fork, Jumps, LateStart, QueueJump, Seek};
+pub use group_change::{DroppedTopic, Fork, Jumps, LateStart, PendingQueues, QueueJump};
 pub use in_flight_change::{PendingRun, Step};
 pub use origin::{Origin, first_half_offset, is_journal_record};
 pub use record::{HEADER_LEN, Record, RecordHeader, RecordKind, decode_changes};

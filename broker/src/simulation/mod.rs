@@ -192,6 +192,9 @@ fn seeds_with_rare_crossings_pass() {
         run(seed, lone_store::run);
     }
     run(155_486_748_617, overlap::run);
+    for seed in [732_749_851_910, 999_738_861_878] {
+        run(seed, World::run);
+    }
 }
 
 #[test]

@@ -23,6 +23,7 @@ pub(super) fn render_tables(tables: &Tables) -> Vec<String> {
         late_starts,
         dropped_topics,
         seeks,
+        former_readers,
         skips,
         forks: _,
         locks,
@@ -69,7 +70,8 @@ pub(super) fn render_tables(tables: &Tables) -> Vec<String> {
         .chain(account_quotas.snapshot_items())
         .chain(late_starts.snapshot_items())
         .chain(dropped_topics.snapshot_items())
-        .chain(seeks.snapshot_items())
+        .chain(seeks.snapshot_items(Change::Seek))
+        .chain(former_readers.snapshot_items(Change::FormerReader))
         .chain(skips.snapshot_items())
         .chain(in_flight.snapshot_items(usize::MAX))
         .flatten()

@@ -24,10 +24,10 @@ mod low_watermarks;
 mod mismatches;
 mod nested_map;
 mod offsets;
+mod pending_queues;
 mod ranges;
 mod requested_retention;
 mod retention_hours;
-mod seeks;
 mod skips;
 mod table;
 mod tables;
@@ -51,16 +51,16 @@ pub(crate) use locks::QueueLocks;
 pub(crate) use low_watermarks::{LowWatermark, LowWatermarks};
 pub(crate) use minimq_journal::{
     ArchiveEdit, ArchiveOwner, CatalogCopyEdit, Change, Correction, Corrections, DroppedTopic,
-    ExpiryEdit, Fork, LateStart, Ownership, PendingRun, QUEUE_ENDS_GROUP, QueueJump,
-    RetentionPeriod, Seek, Step, TIMERS_PER_BLOCK,
+    ExpiryEdit, Fork, LateStart, Ownership, PendingQueues, PendingRun, QUEUE_ENDS_GROUP, QueueJump,
+    RetentionPeriod, Step, TIMERS_PER_BLOCK,
 };
 pub(crate) use minimq_protocol::internal::limits::MAX_QUEUES;
 pub(crate) use offsets::{HANDLED_GROUP, OffsetTable, QueueOffsets, warn_if_moved_back};
+pub(crate) use pending_queues::pending_queue_changes;
 pub(crate) use ranges::Ranges;
 pub(crate) use requested_retention::{
     archive_retention_hours, requested_retention_hours, topic_retention_hours,
 };
-pub(crate) use seeks::seek_changes;
 pub(crate) use skips::jump_changes;
 pub(crate) use table::{ChangeCursor, Entries, Item, Table};
 pub(crate) use tables::{Tables, offset_changes};

@@ -96,6 +96,13 @@ impl<V: Clone> NestedMap<V> {
         });
     }
 
+    pub(super) fn retain_inner(&self, keep: impl Fn(&str) -> bool) {
+        self.0.write().retain(|_, values| {
+            values.retain(|inner, _| keep(inner));
+            !values.is_empty()
+        });
+    }
+
     pub(super) fn swap(&self, other: &Self) {
         self.0.swap(&other.0);
     }

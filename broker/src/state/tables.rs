@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use minimq_journal::Change;
+use minimq_journal::{Change, PendingQueues};
 use minimq_protocol::body::ConsumerOffsetWrapper;
 
 use crate::selector::registered::RegisteredFilters;
@@ -25,9 +25,12 @@ use super::late_starts::LateStarts;
 use super::locks::{QueueLock, QueueLocks};
 use super::low_watermarks::LowWatermarks;
 use super::offsets::{OffsetTable, QueueOffsets};
-use super::seeks::Seeks;
+use super::pending_queues::{PendingQueueTable, pending_queue_changes};
 use super::skips::Skips;
 use super::topics::TopicTable;
+
+/// Above this many pairs of a group and a topic, the former readers of topics that have not returned are forgotten.
+const MAX_FORMER_READERS: usize = 10_000;
 
 /// Services read these tables, and change them through the journal.
 #[derive(Debug)]
@@ -42,7 +45,10 @@ pub(crate) struct Tables {
     pub(crate) offsets: Arc<OffsetTable>,
     pub(crate) late_starts: LateStarts,
     pub(crate) dropped_topics: DroppedTopics,
-    pub(crate) seeks: Seeks,
+    /// The target of a pending seek is the group's stored offset.
+    pub(crate) seeks: PendingQueueTable,
+    /// The queues in which a group had an offset when their topic was deleted, and which it has not read since.
+    pub(crate) former_readers: PendingQueueTable,
     pub(crate) skips: Skips,
     pub(crate) forks: Forks,
     pub(crate) locks: Arc<QueueLocks>,
@@ -69,7 +75,8 @@ impl Tables {
             offsets: Arc::default(),
             late_starts: LateStarts::default(),
             dropped_topics: DroppedTopics::default(),
-            seeks: Seeks::default(),
+            seeks: PendingQueueTable::default(),
+            former_readers: PendingQueueTable::default(),
             skips: Skips::default(),
             forks: Forks::default(),
             locks: Arc::default(),
@@ -86,6 +93,8 @@ impl Tables {
         match change {
             Change::Topic(version, topic) => self.topics.set(version, topic),
             Change::TopicDeleted(version, topic) => {
+                // Before the removal, so that this topic's former readers stay.
+                self.limit_former_readers();
                 self.topics.remove(version, &topic);
                 // A new topic of this name starts at offset 0, so the old topic's offsets would lie beyond its end.
                 self.offsets.remove_topic(&topic);
@@ -127,12 +136,14 @@ impl Tables {
                 self.late_starts.remove(&group, topic.as_deref());
                 self.dropped_topics.remove(&group, topic.as_deref());
                 self.seeks.remove(&group, topic.as_deref());
+                self.former_readers.remove(&group, topic.as_deref());
                 self.skips.remove(&group, topic.as_deref());
                 self.in_flight.forget(Some(&group), topic.as_deref());
             }
             Change::LateStart(start) => self.late_starts.set(start),
             Change::DroppedTopic(dropped) => self.dropped_topics.set(dropped),
             Change::Seek(seek) => self.seeks.apply(seek),
+            Change::FormerReader(reader) => self.former_readers.apply(reader),
             Change::Jumps(jumps) => self.skips.apply(jumps),
             Change::Fork(fork) => self.forks.add(fork),
             Change::Lock {
@@ -174,6 +185,30 @@ impl Tables {
             | Change::CopiesRecorded
             | Change::MessagesDeleted { .. }
             | Change::QueueEnds { .. } => {}
+        }
+    }
+
+    /// The changes that must precede a topic's deletion in the journal. `apply` cannot derive them from the offsets,
+    /// because replicas lack the buffered ones.
+    pub(crate) fn former_reader_changes(&self, topic: &str) -> Vec<Change> {
+        let changes_for = |group: String| {
+            let queues = PendingQueues {
+                queue_ids: self.offsets.queues(&group, topic).into_keys().collect(),
+                group,
+                topic: topic.to_owned(),
+                is_pending: true,
+            };
+            pending_queue_changes(Change::FormerReader, &queues)
+        };
+        let groups = self.offsets.groups_of(topic);
+        groups.into_iter().flat_map(changes_for).collect()
+    }
+
+    fn limit_former_readers(&self) {
+        if self.former_readers.len() > MAX_FORMER_READERS {
+            let (_version, topics) = self.topics.entries();
+            self.former_readers
+                .retain_topics(|topic| topics.contains_key(topic));
         }
     }
 
@@ -248,7 +283,8 @@ impl Tables {
             .chain(offsets)
             .chain(self.late_starts.snapshot_items())
             .chain(self.dropped_topics.snapshot_items())
-            .chain(self.seeks.snapshot_items())
+            .chain(self.seeks.snapshot_items(Change::Seek))
+            .chain(self.former_readers.snapshot_items(Change::FormerReader))
             .chain(self.skips.snapshot_items())
             .chain(
                 self.forks
@@ -319,6 +355,7 @@ impl Tables {
         self.late_starts.swap(&other.late_starts);
         self.dropped_topics.swap(&other.dropped_topics);
         self.seeks.swap(&other.seeks);
+        self.former_readers.swap(&other.former_readers);
         self.skips.swap(&other.skips);
         self.forks.swap(&other.forks);
         self.locks.swap(&other.locks);
@@ -353,4 +390,34 @@ pub(crate) fn offset_changes(
         queues: queues.to_vec(),
     };
     queues.chunks(max_queues).map(change).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use minimq_protocol::body::TopicConfig;
+
+    use super::*;
+
+    #[test]
+    fn at_their_limit_only_the_former_readers_of_missing_topics_are_forgotten() {
+        let tables = Tables::empty(Arc::new(RegisteredFilters::unsaved()));
+        let version = tables.topics.version();
+        let read_and_delete = |topic: &str| {
+            tables.apply(Change::Topic(version, TopicConfig::new(topic).into()));
+            tables.offsets.commit("G", topic, 0, 1);
+            for change in tables.former_reader_changes(topic) {
+                tables.apply(change);
+            }
+            tables.apply(Change::TopicDeleted(version, topic.to_owned()));
+        };
+        let is_kept = |topic| tables.former_readers.is_pending("G", topic, 0);
+        for number in 0..MAX_FORMER_READERS {
+            read_and_delete(&format!("T{number}"));
+        }
+        assert_eq!(["T0", "T1"].map(is_kept), [true, true]);
+
+        tables.apply(Change::Topic(version, TopicConfig::new("T0").into()));
+        read_and_delete("Last");
+        assert_eq!(["T0", "T1", "Last"].map(is_kept), [true, false, true]);
+    }
 }

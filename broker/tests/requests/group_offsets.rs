@@ -16,9 +16,10 @@ use super::in_sync::in_sync;
 use super::journal::{delete_topic, done};
 use super::low_watermarks::purge;
 use super::promotion::elect;
-use super::replication::{NameServer, SLAVE};
+use super::replication::{NameServer, SLAVE, end};
 use super::support::wire::{Consumer, Pull, Send, Wire, number, ok};
 use super::support::{Harness, START_MS, manual_time};
+use super::timers::{DAY, RETENTION, Time, clean, fill};
 
 const QUEUES: i32 = 3;
 const FOUND: i32 = response::SUCCESS;
@@ -467,6 +468,101 @@ async fn an_offset_of_a_deleted_topic_is_not_believed_from_a_consumer_that_was_e
         (MOVED, 1)
     );
     assert_eq!(offsets(&broker).await[0], 1);
+}
+
+/// G commits offset 3 of T, and T is deleted. Retention passes the deletion at all `brokers`, whose first is the
+/// master. Then T returns, with five messages in each queue. Returns a member that has read the old T.
+async fn recreate_after_retention(time: &Time, brokers: &[&Harness]) -> Wire {
+    let master = brokers[0];
+    master.create_topic("T", QUEUES).await;
+    send(master, 3).await;
+    let mut paused = member(master).await;
+    assert_eq!(pull(&mut paused, 0, None).await, (FOUND, 3));
+    commit(&mut paused, 3).await;
+    done(master, delete_topic("T")).await;
+    let deleted_at = end(master);
+    fill(master).await;
+    time.manual.set_ms(time.start + 4 * DAY);
+    for broker in brokers {
+        clean(broker, deleted_at).await;
+    }
+    master.create_topic("T", QUEUES).await;
+    send(master, 5).await;
+    paused
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_offset_of_a_deleted_topic_is_not_believed_after_retention_has_passed_the_deletion() {
+    let time = Time::new();
+    let broker = time.broker(&RETENTION).await;
+    let mut paused = recreate_after_retention(&time, &[&broker]).await;
+    assert_eq!(pull(&mut paused, 3, None).await, (MOVED, 0));
+    // The answer to this pull is lost.
+    assert_eq!(pull(&mut paused, 0, None).await, (FOUND, 5));
+
+    let broker = broker.restart().await;
+    let mut unregistered = broker.connect().await;
+    assert_eq!(pull(&mut unregistered, 3, None).await, (MOVED, 0));
+
+    // A paused consumer keeps repeating its last commit, also while messages expire.
+    done(&broker, purge("T")).await;
+    send(&broker, 5).await;
+    let mut paused = member(&broker).await;
+    for _ in 0..2 {
+        ok(&paused.call(&one_way_commit(7)).await);
+    }
+    assert_eq!(pull(&mut paused, 7, None).await, (MOVED, 5));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_master_knows_the_former_readers_of_a_topic() {
+    let (_server, name_server) = NameServer::default().start();
+    let time = Time::new();
+    let settings = [&RETENTION[..], &[&name_server]].concat();
+    let master = time.broker(&settings).await;
+    let slave = time.broker(&[&settings[..], &SLAVE].concat()).await;
+    in_sync(&master, 1).await;
+    recreate_after_retention(&time, &[&master, &slave]).await;
+    slave.until_readable("T", 0, 5).await;
+    until_async("the slave has the new topic", async || {
+        slave.broker.topics.contains("T")
+    })
+    .await;
+
+    // A slave cannot record the group's arrival, and still lets it read on.
+    let mut reader = member(&slave).await;
+    let retry = response::PULL_RETRY_IMMEDIATELY;
+    assert_eq!(pull(&mut reader, 3, None).await, (retry, 0));
+    assert_eq!(pull(&mut reader, 0, None).await, (FOUND, 5));
+    assert_eq!(pull(&mut reader, 5, None).await, (NOTHING_NEW, 5));
+
+    ok(&elect(&slave, false).await);
+    assert_eq!(pull(&mut member(&slave).await, 3, None).await, (MOVED, 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_reader_that_never_commits_goes_back_only_once() {
+    let time = Time::new();
+    let broker = time.broker(&RETENTION).await;
+    let mut reader = recreate_after_retention(&time, &[&broker]).await;
+    assert_eq!(pull(&mut reader, 3, None).await, (MOVED, 0));
+    assert_eq!(pull(&mut reader, 0, None).await, (FOUND, 5));
+    assert_eq!(pull(&mut reader, 5, None).await, (NOTHING_NEW, 5));
+
+    let broker = broker.restart().await;
+    let mut reader = member(&broker).await;
+    assert_eq!(pull(&mut reader, 5, None).await, (NOTHING_NEW, 5));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_consumer_of_a_former_reader_still_chooses_its_start() {
+    let time = Time::new();
+    let broker = time.broker(&RETENTION).await;
+    recreate_after_retention(&time, &[&broker]).await;
+    done(&broker, purge("T")).await;
+    send(&broker, 2).await;
+    start(&broker, lookup_of_end()).await;
+    assert_eq!(offsets(&broker).await, [7; 3]);
 }
 
 /// A former master, two connections whose requests it forwards, and the new master. The first connection has pulled

@@ -34,10 +34,18 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// The broker forgets a deletion once the log's start has passed it, so a change of `deletion` to `None` is not a
+    /// The store forgets a deletion once the log's start has passed it, so a change of `deletion` to `None` is not a
     /// new history.
     pub(crate) fn is_recreated_since(self, earlier: Self) -> bool {
         self.deletion.is_some() && self.deletion != earlier.deletion
+    }
+
+    /// If the store knows no deletion, adds one at log offset 0, which stands for a deletion that it has forgotten.
+    pub(super) fn with_some_deletion(self) -> Self {
+        Self {
+            deletion: self.deletion.or(Some(0)),
+            ..self
+        }
     }
 
     fn has_forked_since(self, earlier: Self) -> bool {
@@ -135,7 +143,7 @@ impl Positions {
     /// Called when a consumer asks for its group's offset. The consumer then discards the offset that it had in memory.
     pub(crate) fn record_query(&self, reads: &mut ConnectionReads, queue: GroupQueue<'_>) {
         *reads.read_mut(queue) = QueueRead {
-            history: Some(self.history_of(queue.topic)),
+            history: Some(self.history_for_group(queue, self.history_of(queue.topic))),
             awaits_start: !self.offsets.has_offsets(queue.group, queue.topic),
             ..QueueRead::default()
         };
@@ -175,8 +183,11 @@ impl Positions {
             }
         };
         read.has_pulled = true;
+        if redirect.is_none() {
+            self.end_former_reader(queue, pull.offset, history);
+        }
         if matches!(redirect, None | Some(Redirect::Serve(_))) {
-            read.history = Some(history);
+            read.history = Some(self.history_for_group(queue, history));
         }
         read.jump = match redirect {
             None => read.jump.and_then(|jump| jump.after_pull_at(pull.offset)),
@@ -254,7 +265,7 @@ impl Positions {
         is_being_deleted || self.history_of(queue.topic).is_recreated_since(history)
     }
 
-    /// Returns `None` if the offset is believed to belong to `history`, the queue's current history.
+    /// Returns `None` if the offset is believed to belong to `history`, the topic's current history.
     fn distrust(
         &self,
         reads: &ConnectionReads,
@@ -262,6 +273,7 @@ impl Positions {
         history: History,
         pull: PullOffset,
     ) -> Option<Distrust> {
+        let history = self.history_for_group(queue, history);
         let last_known = reads.read(queue).history;
         let looked_up = || reads.lookups(queue.topic, queue.queue_id)?.history_of(pull);
         if pull.offset <= 0
@@ -276,9 +288,10 @@ impl Positions {
         } = queue;
         let stored = self.offsets.get(group, topic, queue_id);
         let stored = stored.filter(|offset| *offset >= 0);
+        let first_offset = self.first_offset(topic, queue_id);
         let at_deletion = history.deletion.map(|_| Distrust {
-            above: 0,
-            resume_at: 0,
+            above: first_offset,
+            resume_at: first_offset,
             is_recreated: true,
         });
         let at_fork = |fork: Fork| {
@@ -299,6 +312,7 @@ impl Positions {
                 }
             } else if stored.is_some()
                 || pull.commits
+                || self.is_former_reader(queue)
                 || self.membership(reads, queue) == Some(Membership::SharesOffsets)
             {
                 // The reader uses the group's offsets. Find the first fork that the committed offset has not passed,
@@ -326,7 +340,7 @@ impl Positions {
                 })?)
             };
         // Never go back below the group's committed offset, which is valid, or below the start of the queue.
-        let floor = stored.unwrap_or(0).max(self.first_offset(topic, queue_id));
+        let floor = stored.unwrap_or(0).max(first_offset);
         distrust.resume_at = distrust.resume_at.max(floor);
         (pull.offset > distrust.above.max(floor)).then_some(distrust)
     }

@@ -7,6 +7,7 @@ mod commit;
 mod connection;
 mod dropped_topics;
 mod fewer_queues;
+mod former_readers;
 mod history;
 mod jumps;
 mod lag_history;

@@ -4,7 +4,7 @@
 
 use crate::base::Refusal;
 use crate::log::journal::{StoreLog, Writer};
-use crate::state::{QueueOffsets, Seek, seek_changes};
+use crate::state::{Change, PendingQueues, QueueOffsets, pending_queue_changes};
 
 use super::{GroupQueue, Positions};
 
@@ -19,12 +19,13 @@ impl Positions {
             self.check_commit(group, topic, queue_id)?;
         }
         // Record the seek first, so that no commit of a running consumer replaces a target.
-        writer.write(seek_changes(&Seek {
+        let queues = PendingQueues {
             group: group.to_owned(),
             topic: topic.to_owned(),
             queue_ids: targets.keys().copied().collect(),
             is_pending: true,
-        }))?;
+        };
+        writer.write(pending_queue_changes(Change::Seek, &queues))?;
         // `jump` records which messages the group skips, and calls the closure to store the targets.
         self.jump(writer, (group, topic), targets, |writer| {
             targets.iter().try_for_each(|(&queue_id, &target)| {
@@ -56,11 +57,17 @@ impl Positions {
         if self.seek_target(queue) != Some(target) {
             return Ok(());
         }
-        writer.write(seek_changes(&Seek {
-            group: queue.group.to_owned(),
-            topic: queue.topic.to_owned(),
-            queue_ids: [queue.queue_id].into(),
+        writer.write([Change::Seek(queue.no_longer_pending())])
+    }
+}
+
+impl GroupQueue<'_> {
+    pub(super) fn no_longer_pending(self) -> PendingQueues {
+        PendingQueues {
+            group: self.group.to_owned(),
+            topic: self.topic.to_owned(),
+            queue_ids: [self.queue_id].into(),
             is_pending: false,
-        }))
+        }
     }
 }

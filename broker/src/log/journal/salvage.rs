@@ -166,6 +166,7 @@ fn describe_change(change: &Change) -> String {
         Change::LateStart(start) => format!("the start of group {:?}", start.group),
         Change::DroppedTopic(dropped) => format!("the topics of group {:?}", dropped.group),
         Change::Seek(seek) => format!("a seek of group {:?}", seek.group),
+        Change::FormerReader(reader) => format!("the deleted topics of group {:?}", reader.group),
         Change::Jumps(jumps) => format!("the note of what group {:?} has skipped", jumps.group),
         Change::Fork(_) => "the note of a restore or a failover that has lost messages".to_owned(),
         Change::Lock { group, .. } => format!("locks of group {group:?}"),

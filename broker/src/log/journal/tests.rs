@@ -6,7 +6,9 @@ use minimq_protocol::body::{
 };
 use proptest::prelude::*;
 
-use crate::state::{Change, Fork, PendingRun, QUEUE_ENDS_GROUP, Step, module_changes};
+use crate::state::{
+    Change, Fork, PendingQueues, PendingRun, QUEUE_ENDS_GROUP, Step, module_changes,
+};
 
 use super::memory::{Content, MemoryLog, MemoryLogState};
 use super::*;
@@ -102,6 +104,25 @@ fn every_change_is_read_as_it_was_written_and_its_bytes_stay_the_same() {
         "stores of released versions have these bytes"
     );
     assert_eq!(decode_changes(&bytes[..bytes.len() - 1]), None);
+}
+
+#[test]
+fn earlier_releases_read_a_former_reader_as_a_deletion_of_offsets_that_nobody_has() {
+    let reader = Change::FormerReader(PendingQueues {
+        group: "G".into(),
+        topic: "T".into(),
+        queue_ids: [0, 2].into(),
+        is_pending: true,
+    });
+    let disguise = Change::OffsetsDeleted {
+        group: "minimq.formerReader".into(),
+        topic: Some("true\n0 2\nT\nG".into()),
+    };
+    let (mut bytes, mut expected) = (Vec::new(), Vec::new());
+    reader.encode(&mut bytes);
+    disguise.encode(&mut expected);
+    assert_eq!(bytes, expected);
+    assert_eq!(decode_changes(&bytes), Some(vec![reader]));
 }
 
 #[test]

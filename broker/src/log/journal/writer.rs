@@ -80,6 +80,14 @@ impl<L: JournalLog> Writer<'_, L> {
         if changes.peek().is_some() {
             self.ensure_initial_snapshot()?;
         }
+        let tables = &self.journal.tables;
+        let changes = changes.flat_map(|change| {
+            let former_readers = match &change {
+                Change::TopicDeleted(_, topic) => tables.former_reader_changes(topic),
+                _ => Vec::new(),
+            };
+            former_readers.into_iter().chain([change])
+        });
         let end_before = self.end();
         let should_apply = true;
         match self.append_changes(RecordKind::Changes, changes, should_apply) {
