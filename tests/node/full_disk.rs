@@ -62,10 +62,10 @@ async fn a_node_on_a_full_disk_runs_deletes_what_has_expired_starts_and_recovers
     let mut groups = 0;
     WAIT.until("probe and health name the disk", || {
         fill();
-        // The broker frees some room at its start, in which the name server may have written all that it had. A change
-        // of the catalog gives it more to write. The command can fail while the name servers elect a leader.
+        // The broker frees some room at its start, in which the name server may have written all that it had. New
+        // groups with long names soon fill the last page of its log. The command can fail during an election.
         groups += 1;
-        machines.run(&format!("group create G{groups}"));
+        machines.run(&format!("group create {groups:G>120}"));
         let health = machines.run("cluster health").out;
         finish(&mut machines.minimq(&probe))
             .out
