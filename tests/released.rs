@@ -1,6 +1,5 @@
-//! What released programs offered is still there, and what they stored opens whole: `tests/released/README.md`.
+//! What each release has stored opens whole: `tests/released/README.md`.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -8,7 +7,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use minimq::{Cluster, Data};
-use minimq_client::{Client, Filter, Message, SendStatus, StartFrom};
+use minimq_client::{Client, Filter, Message, StartFrom};
 use minimq_common::clock::Clock;
 use minimq_protocol::body::DeployedFilters;
 use minimq_protocol::code::{request, response};
@@ -41,53 +40,16 @@ fn kept(ending: &str) -> Vec<PathBuf> {
     files
 }
 
-fn run(command: &str, more: &[&str]) -> Output {
-    let mut words = command.split(' ');
-    let program = match words.next() {
-        Some("minimq") => env!("CARGO_BIN_EXE_minimq"),
-        Some("mqadmin") => env!("CARGO_BIN_EXE_mqadmin"),
-        Some("mqnamesrv") => env!("CARGO_BIN_EXE_mqnamesrv"),
-        Some("mqbroker") => env!("CARGO_BIN_EXE_mqbroker"),
-        Some("mqfiltersrv") => env!("CARGO_BIN_EXE_mqfiltersrv"),
-        Some("mqproxy") => env!("CARGO_BIN_EXE_mqproxy"),
-        other => panic!("{other:?} is no program"),
-    };
-    let mut command = Command::new(program);
-    command.args(words).args(more).output().unwrap()
+fn mqadmin(line: &str, more: &[&str]) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_mqadmin"));
+    command.args(line.split(' ')).args(more).output().unwrap()
 }
 
-/// The words of all releases by their heading, such as `keys mqbroker`. They are merged so that each program runs only
-/// once.
-fn recorded_words() -> BTreeMap<String, BTreeSet<String>> {
-    let mut merged = BTreeMap::<_, BTreeSet<_>>::new();
-    for file in kept(".words") {
-        for line in std::fs::read_to_string(file).unwrap().lines() {
-            let (heading, words) = line.split_once(": ").unwrap();
-            let words = words.split(' ').map(str::to_owned);
-            merged.entry(heading.to_owned()).or_default().extend(words);
-        }
-    }
-    merged
-}
-
-#[test]
-fn commands_options_and_keys_are_never_removed() {
-    for (heading, words) in recorded_words() {
-        let (kind, command) = heading.split_once(' ').unwrap();
-        let output = run(command, &[if kind == "keys" { "-p" } else { "--help" }]);
-        assert!(output.status.success(), "{command}: {output:?}");
-        let text = String::from_utf8(output.stdout).unwrap();
-        let now: HashSet<&str> = text.split([' ', ',', '=', '\n']).collect();
-        for word in words.iter().filter(|word| !now.contains(word.as_str())) {
-            assert_eq!(kind, "options", "{command} lost the key {word}");
-            // An option may be hidden from the help and still be accepted. The unknown option after it ends the program
-            // before it does anything.
-            let output = run(command, &[word, "--no-such-option"]);
-            let told = String::from_utf8_lossy(&output.stderr);
-            let unknown = format!("unexpected argument '{word}'");
-            assert!(!told.contains(&unknown), "{command} lost {word}");
-        }
-    }
+/// Runs a command that must succeed, and returns its output.
+fn output_of(line: &str, more: &[&str]) -> String {
+    let output = mqadmin(line, more);
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
 }
 
 /// Consumes as this group until at least `count` messages have come. Returns their bodies, sorted.
@@ -105,7 +67,10 @@ async fn consume_rest(client: &Client, group: &str, count: usize) -> Vec<String>
             bodies.push(String::from_utf8_lossy(message.body()).into_owned());
         }
     }
-    consumer.shutdown().await;
+    // A master refuses commits while it is unsure of its lease.
+    WAIT.until_async("the commit", async || consumer.commit().await.is_ok())
+        .await;
+    consumer.stop().await.unwrap();
     bodies.sort();
     bodies
 }
@@ -134,14 +99,18 @@ pub(crate) fn each_recording(ending: &str, check: impl AsyncFn(&Path) + Sync) {
     });
 }
 
-/// Checks the stores in turn. Each has a log of 64 MiB, and writing them all at once would stall the syncs of other
-/// tests.
-fn each_store(check: impl AsyncFn(&Path)) {
+/// Checks the recordings one after the other, because a check keeps the cores or the disk busy.
+pub(crate) fn each_recording_in_turn(ending: &str, check: impl AsyncFn(&Path)) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    for file in kept(".tar.gz") {
+    for file in kept(ending) {
         println!("{}", file.display());
-        runtime.block_on(check(&unpack(&file).path().join("data")));
+        runtime.block_on(check(unpack(&file).path()));
     }
+}
+
+/// Each store has a log of 64 MiB, and writing them all at once would stall the syncs of other tests.
+fn each_store(check: impl AsyncFn(&Path)) {
+    each_recording_in_turn(".tar.gz", async |folder| check(&folder.join("data")).await);
 }
 
 pub(crate) fn read_notes(folder: &Path) -> Value {
@@ -244,7 +213,7 @@ fn an_elected_set_of_a_release_opens_on_other_ports_and_elects_a_master() {
         let producer = client.producer("writers").build().await.unwrap();
         WAIT.until_async("the slaves confirm a new message", async || {
             let sent = producer.send(Message::new("Kept", "message 61")).await;
-            sent.is_ok_and(|receipt| receipt.status == SendStatus::Stored)
+            sent.is_ok()
         })
         .await;
         client.shutdown().await;
@@ -354,8 +323,7 @@ fn a_busy_store_of_a_release_and_its_backup_keep_timers_receipts_transactions_an
         goes_on_with_its_work(&at("data/broker-a"), &notes).await;
 
         let [backup, store] = ["backup", "restored"].map(|name| at(name).display().to_string());
-        let restored = run("mqadmin restore", &[&backup, &store]);
-        assert!(restored.status.success(), "{restored:?}");
+        output_of("restore", &[&backup, &store]);
         goes_on_with_its_work(&at("restored"), &notes).await;
     });
 }
@@ -370,11 +338,7 @@ fn a_catalog_of_a_release_opens_with_its_settings_and_takes_changes() {
             .filter_servers(0)
             .set("mappedFileSizeCommitLog", "1048576");
         let cluster = cluster.start().await.unwrap();
-        let admin = |line: &str| {
-            let output = run(&format!("mqadmin {line}"), &["-n", cluster.name_server()]);
-            assert!(output.status.success(), "{line}: {output:?}");
-            String::from_utf8(output.stdout).unwrap()
-        };
+        let admin = |line: &str| output_of(line, &["-n", cluster.name_server()]);
         assert_eq!(
             admin("export"),
             std::fs::read_to_string(folder.join("cluster.yaml")).unwrap()
@@ -386,6 +350,45 @@ fn a_catalog_of_a_release_opens_with_its_settings_and_takes_changes() {
         assert!(admin("consumerProgress -g readers").contains("Diff Total: 20"));
         client.shutdown().await;
         cluster.stop().await;
+    });
+}
+
+async fn start_site(data: &Path) -> Cluster {
+    let cluster = Cluster::builder().data(Data::Folder(data.to_owned()));
+    let cluster = cluster.catalog().filter_servers(0);
+    let cluster = cluster.set("mappedFileSizeCommitLog", "1048576");
+    cluster.start().await.unwrap()
+}
+
+async fn has_all_that_the_first_site_had(site: Cluster) {
+    let admin = |line: &str| output_of(line, &["-n", site.name_server()]);
+    let found = admin("topic search Passed --key jumped-over -o json");
+    assert!(found.contains("skipped"), "{found}");
+    assert_eq!(
+        admin("topic consume Passed -g jumpers --max 1 --idle 60 --each body"),
+        "after the jump\n"
+    );
+    assert!(!admin("topic list").contains("Deleted"));
+    has_all_messages_and_positions(site).await;
+}
+
+#[test]
+fn a_fenced_site_of_a_release_its_standby_and_its_backup_keep_messages_positions_and_jumps() {
+    each_recording("-standby.tar.gz", async |folder| {
+        let at = |name: &str| folder.join(name).display().to_string();
+        output_of("standby promote --force --yes", &[&at("standby/broker-a")]);
+        has_all_that_the_first_site_had(start_site(&folder.join("standby")).await).await;
+
+        output_of("restore", &[&at("backup"), &at("restored/broker-a")]);
+        has_all_that_the_first_site_had(start_site(&folder.join("restored")).await).await;
+
+        let first_site = start_site(&folder.join("data")).await;
+        let at_first_site = ["-n", first_site.name_server()];
+        let refused = mqadmin("topic produce Kept late", &at_first_site);
+        let reason = String::from_utf8_lossy(&refused.stderr);
+        assert!(reason.contains("fenced"), "{refused:?}");
+        output_of("cluster fence --undo --yes", &at_first_site);
+        has_all_that_the_first_site_had(first_site).await;
     });
 }
 

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use super::*;
-use crate::released::{each_recording, read_notes};
+use crate::released::{each_recording, each_recording_in_turn, read_notes};
 
 const RECORDING: &str = "-nodes.tar.gz";
 
@@ -73,7 +73,7 @@ fn a_plain_folder_of_a_release_opens_with_its_messages_keys_and_dropped_topic() 
 
 #[test]
 fn three_nodes_of_a_release_open_with_their_votes_users_messages_and_expression() {
-    each_recording(RECORDING, async |folder| {
+    each_recording_in_turn(RECORDING, async |folder| {
         let mut machines = Machines::new(3);
         machines.log_size = "--set mappedFileSizeCommitLog=1048576";
         for entry in std::fs::read_dir(folder.join("data")).unwrap() {
