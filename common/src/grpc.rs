@@ -35,8 +35,9 @@ crate::config! {
         shutdown_s: u64 = 3, "grpcShutdownTimeSeconds", range(0..=600);
         /// Maximum number of connections at the proxy, and of producers and consumers behind them.
         max_connections: usize = 10_000, "grpcMaxConnections", range(1..=1_000_000);
-        /// Keeps the namespaces of SDK clients apart: topic or group `A` of namespace `N` is `N%A` at the brokers.
-        enable_namespaces: bool = false, "grpcEnableNamespaces";
+        /// `true` keeps the namespaces of SDK clients apart: topic or group `A` of namespace `N` is `N%A` at the brokers.
+        /// `false` ignores them. Without a value, a client with a namespace is refused.
+        enable_namespaces: Option<bool> = None, "grpcEnableNamespaces";
         /// Maximum number of open calls on one connection to the proxy.
         max_streams: usize = 2_000, "grpcMaxConcurrentCallsPerConnection", range(1..=1_000_000);
         /// Maximum number of calls that wait for messages at the proxy.
@@ -63,9 +64,7 @@ impl Value for Networks {
     const EXPECTED: &'static str = "addresses or CIDR blocks, as in 10.0.0.7,10.1.0.0/16";
 
     fn parse(text: &str, _: Reading) -> Result<Self, String> {
-        let items = text
-            .split([',', ';'])
-            .filter(|item| !item.trim().is_empty());
+        let items = minimq_protocol::internal::address_list(text);
         let networks: Result<_, _> = items.map(Network::parse).collect();
         networks.map(Self).map_err(|_| Self::EXPECTED.to_owned())
     }

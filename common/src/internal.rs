@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 pub use crate::access_address::AccessAddress;
 pub use crate::byte_count::{ByteCount, Charge};
 pub use crate::config::live::LayeredConfig;
+pub use crate::config::security::looks_secret;
 pub use crate::config::sources::RawSetting;
 pub use crate::escape::{escape_line, escape_lines};
 pub use crate::private_folder::create_private_folder;

@@ -43,6 +43,8 @@ pub mod internal;
 #[doc(hidden)]
 pub mod limits;
 #[doc(hidden)]
+pub mod listen;
+#[doc(hidden)]
 pub mod logging;
 #[doc(hidden)]
 pub mod memory;

@@ -1,6 +1,8 @@
 //! Parses name-server address lists (`host:port;host:port`). A list can also come from the environment variable
 //! `NAMESRV_ADDR`, or from RocketMQ's "address server", an HTTP endpoint that returns the list.
 
+use minimq_protocol::internal::address_list;
+
 /// Environment variable that lists the name servers.
 pub const NAMESRV_ADDR: &str = "NAMESRV_ADDR";
 /// Default host of the address server.
@@ -26,11 +28,7 @@ pub struct AddressError {
 /// A part is not `host:port` with a port from 1 to 65535.
 pub fn parse_list(list: &str) -> Result<Vec<String>, AddressError> {
     let mut addresses: Vec<String> = Vec::new();
-    for part in list
-        .split(';')
-        .map(str::trim)
-        .filter(|part| !part.is_empty())
-    {
+    for part in address_list(list) {
         if !is_host_and_port(part) {
             return Err(AddressError {
                 part: part.into(),
@@ -81,7 +79,7 @@ fn is_host_and_port(text: &str) -> bool {
             .is_some_and(|ip| ip.parse::<std::net::Ipv6Addr>().is_ok()),
         None => {
             !host.is_empty()
-                && !host.contains(|c: char| c.is_whitespace() || matches!(c, ':' | '/' | ','))
+                && !host.contains(|c: char| c.is_whitespace() || matches!(c, ':' | '/'))
         }
     };
     is_valid_host
@@ -95,7 +93,7 @@ mod tests {
 
     #[test]
     fn lists_are_split_trimmed_and_freed_of_repeats() {
-        assert_eq!(parse_list("a:1; b.c:2;;a:1;").unwrap(), ["a:1", "b.c:2"]);
+        assert_eq!(parse_list("a:1, b.c:2;;a:1;").unwrap(), ["a:1", "b.c:2"]);
         assert_eq!(
             parse_list("[::1]:9876;10.0.0.1:9876").unwrap(),
             ["[::1]:9876", "10.0.0.1:9876"]
@@ -115,7 +113,6 @@ mod tests {
             "::1:9876",
             "a b:1",
             "http://a:1",
-            "a:1,b:2",
             "[x]:1",
         ] {
             let list = format!("ok:1;{wrong}");

@@ -17,9 +17,11 @@ crate::config! {
         key: Option<PathBuf> = None, "tls.client.keyPath";
         /// Password of that key.
         key_password: Option<String> = None, "tls.client.keyPassword", secret;
-        /// Whether to check the certificates of other servers.
-        auth_server: bool = false, "tls.client.authServer";
-        /// Certificates for checking those of other servers, PEM. Default: `tls.server.trustCertPath`.
+        /// Whether to check the certificates of other servers. Default: `true`, unless `tls.test.mode.enable=true` is
+        /// set and no CA is given.
+        auth_server: Option<bool> = None, "tls.client.authServer";
+        /// Certificates for checking those of other servers, PEM. Default: `tls.server.trustCertPath`, or else the
+        /// system's.
         trust: Option<PathBuf> = None, "tls.client.trustCertPath";
     }
 }
@@ -35,16 +37,16 @@ pub fn values<T: Section>(keys: &T) -> impl Fn(&str) -> Option<String> + use<T> 
     move |key| values.get(key).cloned()
 }
 
-/// A problem for health reports if the server's certificate has expired. `None` if certificate verification is off (the
-/// default), because connections then work even with an expired certificate.
+/// A problem for health reports if the server's certificate has expired. `None` if nothing shows that servers verify each
+/// other's certificates, because RocketMQ's clients accept even an expired one by default.
 #[cfg(feature = "monitoring")]
 pub fn trouble(keys: &impl Section) -> Option<String> {
     let value = values(keys);
-    let verification_keys = ["tls.server.authClient", "tls.client.authServer"];
-    let verifies_certificates = verification_keys
-        .iter()
-        .any(|key| value(key).as_deref() == Some("true"));
-    verifies_certificates.then(|| minimq_remoting::ServerTls::from_keys(value).expired())?
+    let server = minimq_remoting::ServerTls::from_keys(&value);
+    let client = minimq_remoting::ClientTls::of_server(&value);
+    let verifies_servers =
+        client.auth_server && (client.enable || client.trust_cert_path.is_some());
+    (server.auth_client || verifies_servers).then(|| server.expired())?
 }
 
 /// Rejects invalid values, and combinations that are less secure than they look.
@@ -63,7 +65,11 @@ pub fn check(keys: &impl Section) -> Result<(), Invalid> {
             return Err(Invalid::new(key, allowed_values.join(" or ")));
         }
     }
-    if has_value("tls.test.mode.enable", "true")
+    let is_test_mode = match value("tls.test.mode.enable") {
+        Some(word) => word == "true",
+        None => value("tls.server.certPath").is_none(),
+    };
+    if is_test_mode
         && (has_value(CLIENT_AUTH, "require") || has_value("tls.server.authClient", "true"))
     {
         let expected = "false, with tls.server.certPath and tls.server.keyPath: in test mode no certificate of a \

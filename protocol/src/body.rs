@@ -9,12 +9,12 @@
 
 mod acl;
 mod archive;
+mod attributes;
 mod connection;
 mod consume_queue;
 mod consumption;
 mod deployed;
 mod diagnostics;
-mod extras;
 mod filter_data;
 mod filter_stats;
 mod heartbeat;
@@ -37,13 +37,12 @@ mod users;
 pub use crate::json::{BodyError, Flavour};
 pub use acl::*;
 pub use archive::*;
+pub use attributes::*;
 pub use connection::*;
 pub use consume_queue::*;
 pub use consumption::*;
 pub use deployed::*;
 pub use diagnostics::*;
-#[doc(hidden)]
-pub use extras::*;
 #[doc(hidden)]
 pub use filter_data::*;
 pub use filter_stats::*;
@@ -71,10 +70,34 @@ pub use users::*;
 /// `struct Name: FLAVOUR, large { field: Type = "jsonName" | "otherName", default VALUE; … }`. Fields must be sorted by
 /// their JSON names, because Java writes them in that order. The compiler checks this. `large` is for bodies that hold
 /// the tables of a whole broker.
+///
+/// The fields of a second block, `then { … }`, are sorted among themselves and written after the others. It holds what
+/// RocketMQ 4.x lacks. Stored files have their fields in this order.
 macro_rules! body {
     (
         $(#[$attribute:meta])*
-        pub struct $name:ident: $flavour:ident $(, $size:ident)? {
+        pub struct $name:ident: $flavour:ident $(, $size:ident)? { $($first:tt)* } $(then { $($second:tt)* })?
+    ) => {
+        $crate::body::body!(@check_order $($first)*);
+        $( $crate::body::body!(@check_order $($second)*); )?
+        $crate::body::body!(@declare $(#[$attribute])* $name: $flavour $(, $size)? { $($first)* $($($second)*)? });
+    };
+    (
+        @check_order
+        $(
+            $(#[$field_attribute:meta])*
+            $field:ident: $type:ty = $json:literal $(| $alias:literal)* $(, default $default:expr)?;
+        )*
+    ) => {
+        const _: () = assert!(
+            $crate::body::in_order(&[$($json),*]),
+            "fields must stand in the order of their JSON names"
+        );
+    };
+    (
+        @declare
+        $(#[$attribute:meta])*
+        $name:ident: $flavour:ident $(, $size:ident)? {
             $(
                 $(#[$field_attribute:meta])*
                 $field:ident: $type:ty = $json:literal $(| $alias:literal)* $(, default $default:expr)?;
@@ -86,11 +109,6 @@ macro_rules! body {
         pub struct $name {
             $( $(#[$field_attribute])* pub $field: $type, )*
         }
-
-        const _: () = assert!(
-            $crate::body::in_order(&[$($json),*]),
-            "fields must stand in the order of their JSON names"
-        );
 
         impl Default for $name {
             fn default() -> Self {
@@ -110,16 +128,10 @@ macro_rules! body {
             }
         }
 
-        impl $crate::body::Fields for $name {
-            fn write_fields(&self, object: &mut $crate::json::ObjectWriter<'_>) {
-                $( object.field($json, &self.$field); )*
-            }
-        }
-
         impl $crate::json::ToJson for $name {
             fn write(&self, writer: &mut $crate::json::Writer) {
                 let mut object = writer.object();
-                $crate::body::Fields::write_fields(self, &mut object);
+                $( object.field($json, &self.$field); )*
                 object.end();
             }
         }

@@ -21,8 +21,8 @@ use crate::sys_flag;
 
 /// Clients compress bodies from this size on by default.
 pub const DEFAULT_THRESHOLD: usize = 4096;
-/// The level at which clients compress by default.
-pub const DEFAULT_LEVEL: i32 = 5;
+/// The level at which our producers compress by default. RocketMQ's take 5, which costs three times the CPU.
+pub const DEFAULT_LEVEL: i32 = 1;
 
 /// How a body is compressed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -168,6 +168,17 @@ impl<B: AsRef<[u8]>> MessageView<B> {
         read_i32(self.bytes(), reconsume_times_at(self.sys_flag()))
     }
 
+    /// The failed deliveries that count against the retry limit of a group that reads this record. A dead letter has
+    /// none: its count tells why it became one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn attempts_used(&self) -> i32 {
+        match self.reconsume_times() {
+            1.. if self.topic().starts_with(crate::name::DLQ_PREFIX) => 0,
+            failures => failures,
+        }
+    }
+
     /// For a commit or rollback record: the commit-log offset of the transaction's half message.
     #[must_use]
     pub fn prepared_transaction_offset(&self) -> i64 {

@@ -1,5 +1,5 @@
 //! Machine-readable reasons why a broker refused a request. The reason is sent in the answer's header field `refusal`,
-//! in addition to the result code and the remark. RocketMQ and mini-MQ 0.1.1 do not send it.
+//! in addition to the result code and the remark. RocketMQ does not send it.
 
 use crate::Command;
 
@@ -46,9 +46,13 @@ pub enum RefusalKind {
     Unauthenticated,
     /// A second site is taking over, so this site is closed. Connect to the second site instead.
     Fenced,
+    /// A receive has timed out before the broker had searched all waiting messages. Ask again.
+    Searching,
+    /// A commit came after the rollback of its transaction, or a rollback after its commit.
+    OppositeEnd,
 }
 
-const NAMES: [(RefusalKind, &str); 14] = [
+const NAMES: [(RefusalKind, &str); 16] = [
     (RefusalKind::NotMaster, "notMaster"),
     (RefusalKind::Stopping, "stopping"),
     (RefusalKind::DiskFull, "diskFull"),
@@ -63,6 +67,8 @@ const NAMES: [(RefusalKind, &str); 14] = [
     (RefusalKind::ReadingLog, "readingLog"),
     (RefusalKind::Unauthenticated, "unauthenticated"),
     (RefusalKind::Fenced, "fenced"),
+    (RefusalKind::Searching, "searching"),
+    (RefusalKind::OppositeEnd, "oppositeEnd"),
 ];
 
 impl RefusalKind {

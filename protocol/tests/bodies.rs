@@ -307,3 +307,48 @@ fn what_clients_send_is_limited_more_tightly_than_the_tables_of_a_broker() {
     let stats = ConsumeStatsList::from_json(empty_entries("consumeStatsList").as_bytes());
     assert_eq!(stats.unwrap().consume_stats_list.len(), 200_000);
 }
+
+#[test]
+fn fields_that_rocketmq_4_lacks_are_written_last_and_only_if_set() {
+    let topic = TopicConfig {
+        attributes: Some([("message.type".into(), "FIFO".into())].into()),
+        ..TopicConfig::new("T")
+    };
+    let group = SubscriptionGroupConfig {
+        consume_message_orderly: Some(true),
+        ..SubscriptionGroupConfig::new("G")
+    };
+    let producers = ProducerConnection {
+        client_versions: ClientVersions::from_iter([("c".into(), "1.0".into())]),
+        ..ProducerConnection::default()
+    };
+    for (with, without, last) in [
+        (
+            topic.to_wire(),
+            TopicConfig::new("T").to_wire(),
+            r#","attributes":{"message.type":"FIFO"}}"#,
+        ),
+        (
+            group.to_wire(),
+            SubscriptionGroupConfig::new("G").to_wire(),
+            r#","consumeMessageOrderly":true}"#,
+        ),
+        (
+            producers.to_wire(),
+            ProducerConnection::default().to_wire(),
+            r#","clientVersions":{"c":"1.0"}}"#,
+        ),
+    ] {
+        let without = without.strip_suffix(b"}").unwrap();
+        assert_eq!(with, [without, last.as_bytes()].concat());
+    }
+    assert_eq!(TopicConfig::from_json(&topic.to_wire()), Ok(topic));
+    assert_eq!(
+        SubscriptionGroupConfig::from_json(&group.to_wire()),
+        Ok(group)
+    );
+    assert_eq!(
+        ProducerConnection::from_json(&producers.to_wire()),
+        Ok(producers)
+    );
+}

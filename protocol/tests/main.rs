@@ -12,7 +12,6 @@ mod json_header;
 mod message_golden;
 mod message_properties;
 mod no_allocation;
-mod non_exhaustive;
 mod registration_bodies;
 mod round_trip;
 mod rules_golden;

@@ -1,4 +1,4 @@
-//! Random selectors give the same results as a slow, obvious evaluator of the three-valued logic of RocketMQ 4.9.8.
+//! Random selectors give the same results as a slow, obvious evaluator of their three-valued logic.
 //! Random text never causes a panic.
 
 use std::collections::BTreeMap;
@@ -11,10 +11,10 @@ use proptest::prelude::*;
 enum V {
     Null,
     Bool(bool),
-    Text(String),
-    Int(i32),
-    Long(i64),
-    Double(f64),
+    Text(&'static str),
+    Property(&'static str),
+    /// Exact for the numbers used here.
+    Number(f64),
 }
 
 /// An expression.
@@ -42,7 +42,17 @@ enum E {
 }
 
 const NAMES: [&str; 4] = ["a", "b", "c", "missing"];
-const TEXTS: [&str; 8] = ["5", "abc", "", "true", "5.5", "3000000000", "-7", "it's"];
+const TEXTS: [&str; 9] = [
+    "5",
+    "abc",
+    "",
+    "true",
+    "5.5",
+    "5.50",
+    "3000000000",
+    "-7",
+    "it's",
+];
 
 fn render(e: &E) -> String {
     let quoted = |t: &str| format!("'{}'", t.replace('\'', "''"));
@@ -85,83 +95,60 @@ fn render(e: &E) -> String {
 
 type Props = BTreeMap<&'static str, &'static str>;
 
-/// `None` is SQL's unknown, and `Err` a failed evaluation. A bare property is false if it is present.
-fn truth(e: &E, p: &Props) -> Result<Option<bool>, ()> {
-    if let E::Name(name) = e {
-        return Ok(p.get(name).map(|_| false));
-    }
-    Ok(match run(e, p)? {
-        V::Bool(b) => Some(b),
+/// `None` is SQL's unknown. A bare property is false if it is present.
+fn truth(e: &E, p: &Props) -> Option<bool> {
+    match (e, run(e, p)) {
+        (E::Name(name), _) => p.get(name).map(|_| false),
+        (_, V::Bool(b)) => Some(b),
         _ => None,
-    })
+    }
 }
 
 fn from_truth(t: Option<bool>) -> V {
     t.map_or(V::Null, V::Bool)
 }
 
-fn number_of(kind: &V, text: &str) -> Result<f64, ()> {
-    match kind {
-        V::Int(_) => text.parse::<i32>().map(f64::from).map_err(|_| ()),
-        V::Long(_) => text.parse::<i64>().map(|n| n as f64).map_err(|_| ()),
-        _ => text.trim().parse::<f64>().map_err(|_| ()),
+fn number(v: &V) -> Option<f64> {
+    match v {
+        V::Number(n) => Some(*n),
+        V::Property(text) => text.parse().ok(),
+        _ => None,
     }
 }
 
-/// Both sides as doubles: exact for the small numbers used here.
-fn numbers(l: &V, r: &V) -> Result<(f64, f64), ()> {
-    let plain = |v: &V| match v {
-        V::Int(n) => f64::from(*n),
-        V::Long(n) => *n as f64,
-        V::Double(n) => *n,
-        other => panic!("{other:?}"),
-    };
-    match (l, r) {
-        (V::Text(l), V::Text(r)) => Ok((
-            number_of(&V::Double(0.0), l)?,
-            number_of(&V::Double(0.0), r)?,
-        )),
-        (V::Text(t), n) => Ok((number_of(n, t)?, plain(n))),
-        (n, V::Text(t)) => Ok((plain(n), number_of(n, t)?)),
-        (l, r) => Ok((plain(l), plain(r))),
-    }
-}
-
-fn run(e: &E, p: &Props) -> Result<V, ()> {
-    Ok(match e {
-        E::Name(name) => p.get(name).map_or(V::Null, |t| V::Text((*t).to_owned())),
-        E::Int(n) => V::Int(*n),
-        E::Long(n) => i32::try_from(*n).map_or(V::Long(*n), V::Int),
-        E::Double(n) => V::Double(f64::from(*n) + 0.5),
-        E::Text(t) => V::Text((*t).to_owned()),
+fn run(e: &E, p: &Props) -> V {
+    match e {
+        E::Name(name) => p.get(name).copied().map_or(V::Null, V::Property),
+        E::Int(n) => V::Number(f64::from(*n)),
+        E::Long(n) => V::Number(*n as f64),
+        E::Double(n) => V::Number(f64::from(*n) + 0.5),
+        E::Text(t) => V::Text(t),
         E::Bool(b) => V::Bool(*b),
         E::Equal(l, r, same) => {
-            let (l, r) = (run(l, p)?, run(r, p)?);
-            let equal = match (&l, &r) {
+            let (l, r) = (run(l, p), run(r, p));
+            let by_value = number(&l).zip(number(&r)).map(|(l, r)| l == r);
+            let equal = match (l, r) {
                 (V::Null, V::Null) => Some(true),
                 (V::Null, _) => None,
                 (_, V::Null) => Some(false),
-                (V::Text(l), V::Text(r)) => Some(l == r),
+                (V::Property(l), V::Text(r)) => Some(l == r),
+                (V::Property(l), V::Property(r)) => by_value.or(Some(l == r)),
                 (V::Bool(l), V::Bool(r)) => Some(l == r),
-                (V::Text(t), V::Bool(b)) => Some((t.to_lowercase() == "true") == *b),
-                (V::Bool(_), V::Text(_)) => return Err(()),
-                (V::Bool(_), _) | (_, V::Bool(_)) => Some(false),
-                _ => numbers(&l, &r).map(|(l, r)| Some(l == r))?,
+                (V::Property(t), V::Bool(b)) | (V::Bool(b), V::Property(t)) => {
+                    Some((t == "true") == b)
+                }
+                _ => by_value,
             };
             from_truth(equal.map(|b| b == *same))
         }
         E::Compare(l, r, op) => {
-            let (l, r) = (run(l, p)?, run(r, p)?);
-            if l == V::Null || r == V::Null {
-                return Ok(V::Null);
-            }
-            let (l, r) = numbers(&l, &r)?;
-            V::Bool(match *op {
+            let both = number(&run(l, p)).zip(number(&run(r, p)));
+            from_truth(both.map(|(l, r)| match *op {
                 "<" => l < r,
                 "<=" => l <= r,
                 ">" => l > r,
                 _ => l >= r,
-            })
+            }))
         }
         E::Between(x, low, high, negated) => {
             let half = |n: &i32, op| Box::new(E::Compare(x.clone(), Box::new(E::Int(*n)), op));
@@ -170,34 +157,23 @@ fn run(e: &E, p: &Props) -> Result<V, ()> {
             } else {
                 E::And(half(low, ">="), half(high, "<="))
             };
-            run(&both, p)?
+            run(&both, p)
         }
         E::In(name, list, negated) => from_truth(p.get(name).map(|t| list.contains(t) != *negated)),
-        E::IsNull(x, yes) => V::Bool((run(x, p)? == V::Null) == *yes),
-        E::Not(x) => from_truth(truth(x, p)?.map(|b| !b)),
-        E::Negate(x) => match run(x, p)? {
-            V::Int(n) => V::Int(-n),
-            V::Long(n) => V::Long(-n),
-            V::Double(n) => V::Double(-n),
-            _ => V::Null,
-        },
-        E::And(l, r) => from_truth(match truth(l, p)? {
-            Some(false) => Some(false),
-            l => match (l, truth(r, p)?) {
-                (_, Some(false)) => Some(false),
-                (Some(true), Some(true)) => Some(true),
-                _ => None,
-            },
+        E::IsNull(x, yes) => V::Bool((run(x, p) == V::Null) == *yes),
+        E::Not(x) => from_truth(truth(x, p).map(|b| !b)),
+        E::Negate(x) => number(&run(x, p)).map_or(V::Null, |n| V::Number(-n)),
+        E::And(l, r) => from_truth(match (truth(l, p), truth(r, p)) {
+            (Some(false), _) | (_, Some(false)) => Some(false),
+            (Some(true), Some(true)) => Some(true),
+            _ => None,
         }),
-        E::Or(l, r) => from_truth(match truth(l, p)? {
-            Some(true) => Some(true),
-            l => match (l, truth(r, p)?) {
-                (_, Some(true)) => Some(true),
-                (Some(false), Some(false)) => Some(false),
-                _ => None,
-            },
+        E::Or(l, r) => from_truth(match (truth(l, p), truth(r, p)) {
+            (Some(true), _) | (_, Some(true)) => Some(true),
+            (Some(false), Some(false)) => Some(false),
+            _ => None,
         }),
-    })
+    }
 }
 
 fn name() -> impl Strategy<Value = E> {
@@ -275,7 +251,7 @@ proptest! {
     fn random_selectors_agree_with_a_simple_evaluator(e in condition(), p in properties()) {
         let text = render(&e);
         let selector = Selector::parse(&text).map_err(|why| TestCaseError::fail(format!("{text}: {why}")))?;
-        let result = selector.evaluate(|name| p.get(name).copied()).map_err(|_| ());
+        let result = selector.evaluate(|name| p.get(name).copied());
         prop_assert_eq!(result, truth(&e, &p), "{}", text);
     }
 
@@ -346,11 +322,14 @@ fn errors_name_what_is_wrong_and_where() {
         ),
         ("a != 5", "unexpected character '!' at byte 2"),
         ("b = \"abc\"", "unexpected character '\"' at byte 4"),
-        ("a > 0.0", "number 0.0 at byte 4 is out of range"),
+        (
+            "a > 1e9999999999",
+            "number 1e9999999999 at byte 4 is out of range",
+        ),
         ("a = 'x", "string that begins at byte 4 has no end"),
         (
-            "a IN (5)",
-            "expected a text in quotes in the list of IN at byte 6, found 5",
+            "a IN (b)",
+            "expected a text in quotes or a number in the list of IN at byte 6, found b",
         ),
         (
             "a > 1 adn a > 100",

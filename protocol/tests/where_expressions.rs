@@ -26,7 +26,7 @@ fn message(body: &[u8], sys_flag: i32) -> MessageView {
         prepared_transaction_offset: 0,
         body_crc: 0,
         body,
-        properties: b"TAGS\x01order\x02price\x0119.90\x02$own\x01true\x02",
+        properties: b"TAGS\x01order\x02price\x0119.90\x02$own\x01true\x02ce-type\x01paid\x02",
         appended_properties: &[],
     };
     MessageView::parse(record.encode().unwrap()).unwrap()
@@ -520,5 +520,26 @@ proptest! {
         let body = serde_json::json!({ &name: &text }).to_string();
         let [name, text] = [name, text].map(|text| text.replace('\'', "''"));
         prop_assert_eq!(keeps(&format!("$.'{name}' = '{text}'"), body), Ok(true));
+    }
+}
+
+#[test]
+fn a_name_in_double_quotes_is_a_property_only_on_the_left() {
+    for text in [
+        r#""ce-type" = 'paid'"#,
+        r#"price BETWEEN 1 AND 20 AND NOT ("ce-type" IN ('sent'))"#,
+        r#"price > 20 OR "ce-type" LIKE 'p%'"#,
+    ] {
+        assert_eq!(keeps(text, "{}"), Ok(true), "{text}");
+    }
+    for text in [
+        r#"TAGS = "order""#,
+        r#"TAGS = ("order")"#,
+        r#"TAGS NOT IN ("order")"#,
+        r#"TAGS LIKE "order""#,
+        r#"TAGS CONTAINS "order""#,
+        r#"TAGS BETWEEN 'a' AND "z""#,
+    ] {
+        assert!(WhereExpression::parse(text).is_err(), "{text}");
     }
 }

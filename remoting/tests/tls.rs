@@ -30,6 +30,7 @@ fn client(tls: ClientTls) -> Client {
 fn trusting_anybody() -> ClientTls {
     ClientTls {
         enable: true,
+        auth_server: false,
         ..Default::default()
     }
 }
@@ -104,8 +105,6 @@ impl Authority {
     fn trusting(&self) -> ClientTls {
         ClientTls {
             enable: true,
-            test_mode: false,
-            auth_server: true,
             trust_cert_path: Some(self.trust()),
             ..Default::default()
         }
@@ -187,13 +186,24 @@ async fn large_and_many_frames_pass_through_tls() {
 }
 
 #[tokio::test]
-async fn the_servers_certificate_is_checked_when_asked_for() {
+async fn the_servers_certificate_is_checked_unless_that_is_turned_off() {
     let (ours, theirs) = (Authority::new(), Authority::new());
     let (_probe, good) = server(ours.server("broker.example"));
     let (_probe, bad) = server(theirs.server("broker.example"));
     echoes(&client(ours.trusting()), &good).await.unwrap();
     let error = echoes(&client(ours.trusting()), &bad).await.unwrap_err();
     assert!(error.to_string().contains("certificate"), "{error}");
+    let by_the_system = client(ClientTls {
+        enable: true,
+        ..Default::default()
+    });
+    let error = echoes(&by_the_system, &good).await.unwrap_err();
+    assert!(error.to_string().contains("tls_ca"), "{error}");
+    let in_test_mode = client(ClientTls {
+        test_mode: true,
+        ..ours.trusting()
+    });
+    echoes(&in_test_mode, &bad).await.unwrap_err();
     echoes(
         &client(ClientTls {
             auth_server: false,
@@ -375,7 +385,7 @@ async fn the_refusal_of_wrong_settings_names_them() {
         assert!(error.contains(named), "{named}: {error}");
     }
     let tls = ClientTls {
-        trust_cert_path: None,
+        trust_cert_path: Some(ours.folder.path().join("missing.pem")),
         ..ours.trusting()
     };
     let error = Client::new(ClientConfig {

@@ -6,11 +6,8 @@ use std::process::Command;
 
 use minimq_common::config::{Config, Section, Sources};
 
-/// Environment variables that let a broker run on a nearly full disk, for tests that cannot use [`Keys::broker`].
-pub const ON_A_FULL_DISK: [(&str, &str); 2] = [
-    ("MINIMQ_DISKSPACEWARNINGLEVELRATIO", "100"),
-    ("MINIMQ_DISKSPACECLEANFORCIBLYRATIO", "100"),
-];
+/// The environment that lets a broker run on a nearly full disk, for tests that cannot use [`Keys::broker`].
+pub const ON_A_FULL_DISK: [(&str, &str); 1] = [("MINIMQ_DISKSPACEWARNINGLEVELRATIO", "100")];
 
 /// A list of `key=value` settings, for a server in this process or in a child process. A later value of a key replaces
 /// an earlier one.
@@ -23,16 +20,20 @@ impl Keys {
         Self(Vec::new()).with(["bindAddress=127.0.0.1", "listenPort=0"])
     }
 
-    /// Settings for a broker on a free loopback port, with its store in `store`. They let the broker run on a nearly
-    /// full disk.
+    /// Settings for a broker on a free loopback port, with small log files in `store`, and otherwise the defaults.
+    pub fn default_broker(store: &Path) -> Self {
+        Self::on_loopback()
+            .with(["brokerIP1=127.0.0.1", "mappedFileSizeCommitLog=1048576"])
+            .set("storePathRootDir", store.display())
+    }
+
+    /// Settings for a broker whose `store` is a temporary folder. It runs on a nearly full disk, and does not wait for
+    /// syncs, which tests that run side by side would slow down.
     pub fn broker(store: &Path) -> Self {
-        let keys = Self::on_loopback().with([
-            "brokerIP1=127.0.0.1",
-            "mappedFileSizeCommitLog=1048576",
+        Self::default_broker(store).with([
             "diskSpaceWarningLevelRatio=100",
-            "diskSpaceCleanForciblyRatio=100",
-        ]);
-        keys.set("storePathRootDir", store.display())
+            "flushDiskType=ASYNC_FLUSH",
+        ])
     }
 
     /// Serves metrics on a port that stays the same when the server restarts.

@@ -37,6 +37,15 @@ impl Mount {
         Self::new(&["-o", options, image.to_str()?])
     }
 
+    /// Unmounts the file system, and mounts the file `image` in its place.
+    pub fn mount_again(&self, image: &Path) {
+        let unmounted = Command::new("umount").arg(self.path()).status();
+        assert!(unmounted.unwrap().success(), "the file system is in use");
+        let mut mount = Command::new("mount");
+        mount.args(["-o", "loop"]).arg(image).arg(self.path());
+        assert!(mount.status().unwrap().success(), "{}", image.display());
+    }
+
     /// The root of the file system.
     pub fn path(&self) -> &Path {
         self.0.path()

@@ -7,7 +7,7 @@
 //! `Users::origin` records the catalog's version and a digest of the users as they were read. A different digest later
 //! means that an operator has edited `users.json`. `take_edited_passwords` keeps the passwords of such an edit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::acl_signature::SigningKey;
 use minimq_protocol::body::AclInfo;
@@ -60,18 +60,27 @@ impl CatalogUsers {
         }
     }
 
-    /// The Super users that a name server accepts, merged from the catalogs of all clusters. A user whose password
-    /// differs between catalogs is left out. So is the user named `except`, because the name servers sign their
-    /// requests to each other with that account, and a catalog must not override it.
-    pub fn administrators(catalogs: &[Content], except: Option<&str>) -> Users {
+    /// The users that a name server accepts, merged from the catalogs of all clusters. A Super user hides ordinary
+    /// users of its name. A user whose password differs between catalogs is left out. So is the user named `except`,
+    /// because the name servers sign their requests to each other with that account, and a catalog must not override it.
+    pub fn merged(catalogs: &[Content], except: Option<&str>) -> Users {
         let mut all = Users::default();
         let mut ambiguous = Vec::new();
-        let users = catalogs
-            .iter()
-            .flat_map(|catalog| Self::of(catalog).users.by_name);
-        for (name, user) in
-            users.filter(|(name, user)| user.is_super && Some(name.as_str()) != except)
-        {
+        let mut users = Vec::from_iter(
+            catalogs
+                .iter()
+                .flat_map(|catalog| Self::of(catalog).users.by_name),
+        );
+        let super_names = BTreeSet::from_iter(
+            users
+                .iter()
+                .filter(|(_, user)| user.is_super)
+                .map(|(name, _)| name.clone()),
+        );
+        users.retain(|(name, user)| {
+            Some(name.as_str()) != except && (user.is_super || !super_names.contains(name))
+        });
+        for (name, user) in users {
             let merged = all
                 .by_name
                 .entry(name.clone())

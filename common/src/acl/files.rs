@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::file::{AccountUpdate, DataVersion, EditableAclFile, RawAclFile};
-use super::rules::{Rules, check_length, check_permission_item};
+use super::rules::{Rules, check_length, check_permission_item, check_secret};
 use super::{AddressList, Permission};
 use crate::atomic_file::{AtomicFileError, write_private_with_backup};
 use crate::clock::Clock;
@@ -244,7 +244,7 @@ impl AccountFiles {
         let refused = AclFileError::Refused;
         check_length("accessKey", &update.access_key).map_err(refused)?;
         if let Some(secret) = &update.secret_key {
-            check_length("secretKey", &secret.0).map_err(refused)?;
+            check_secret(&secret.0).map_err(refused)?;
         }
         AddressList::parse(update.white_remote_address.as_deref().unwrap_or_default())
             .map_err(|error| refused(format!("whiteRemoteAddress: {error}")))?;

@@ -145,9 +145,6 @@ impl AclError {
     }
 }
 
-/// The secrets in `conf/plain_acl.yml`.
-const EXAMPLE_SECRETS: [&str; 2] = ["change-me-admin", "change-me-orders"];
-
 /// A server's access control. Checks take no lock.
 pub struct AccessControl {
     rules: ArcSwap<Rules>,
@@ -171,18 +168,21 @@ struct RuleSources {
     /// The compiled rules of `account_files` alone.
     plain_rules: Rules,
     user_file: Option<UserFile>,
-    /// Users that no request to this server can change. In a `minimq node` cluster, these are the accounts with which
-    /// the servers call each other. On a name server, they are the Super users in the catalog of each cluster.
-    fixed_users: Users,
+    /// On a name server, the users in the catalogs. They count unless `user_file` has users.
+    catalog_users: Users,
+    /// The accounts with which the servers of a `minimq node` cluster call each other.
+    server_accounts: Users,
 }
 
 impl RuleSources {
     fn rules(&self) -> Rules {
         let mut rules = self.plain_rules.clone();
-        if let Some(file) = &self.user_file {
-            rules.add_users(&file.users);
+        match &self.user_file {
+            // The file comes first, because an operator may have withdrawn rights there that the catalog still has.
+            Some(file) if !file.users.is_empty() => rules.add_users(&file.users),
+            _ => rules.add_catalog_users(&self.catalog_users),
         }
-        rules.add_users(&self.fixed_users);
+        rules.add_users(&self.server_accounts);
         rules
     }
 
@@ -246,10 +246,10 @@ impl AccessControl {
         }
         if let Some(users) = &users {
             sources.user_file = Some(UserFile::open(&users.file)?);
-            sources.fixed_users = servers::read_server_accounts(&users.file)?;
+            sources.server_accounts = servers::read_server_accounts(&users.file)?;
         }
         settings.admin_codes.sort_unstable();
-        let control = Self {
+        Ok(Self {
             rules: ArcSwap::from_pointee(sources.rules()),
             sources: Mutex::new(sources),
             changes: watch::Sender::new(()),
@@ -259,41 +259,20 @@ impl AccessControl {
             admin_codes: settings.admin_codes,
             grants: settings.grants,
             has_users: users.is_some(),
-            user_settings: users.unwrap_or_default(),
-        };
-        if let Some(warning) = control.example_secrets_warning() {
-            tracing::warn!("{warning}");
-        }
-        Ok(control)
-    }
-
-    /// A warning that lists the accounts whose secret is still one from the example file. `None` if there are none.
-    pub(crate) fn example_secrets_warning(&self) -> Option<String> {
-        let rules = self.rules.load();
-        let mut names: Vec<String> = rules
-            .accounts
-            .iter()
-            .filter(|(_, account)| {
-                account.is_enabled && EXAMPLE_SECRETS.contains(&account.secret.0.as_str())
-            })
-            .map(|(name, _)| name.to_string())
-            .collect();
-        names.sort();
-        (!names.is_empty()).then(|| {
-            format!(
-                "anyone can sign as {}, because the secrets of the example plain_acl.yml are published: set secrets of \
-                 your own",
-                names.join(" and ")
-            )
+            // A server without a user file may still get users from a catalog, whose policies must be enforced.
+            user_settings: users.unwrap_or_else(|| UserSettings {
+                authorizes: true,
+                ..UserSettings::default()
+            }),
         })
     }
 
-    /// Replaces the users that no request can change. Each overrides an account with the same name.
+    /// Replaces the users that a name server knows from its catalogs.
     #[doc(hidden)]
-    pub fn set_fixed_users(&self, users: Users) {
+    pub fn set_catalog_users(&self, users: Users) {
         let mut sources = self.sources.lock();
-        if sources.fixed_users != users {
-            sources.fixed_users = users;
+        if sources.catalog_users != users {
+            sources.catalog_users = users;
             self.activate_rules(&sources);
         }
     }

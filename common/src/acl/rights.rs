@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use minimq_protocol::body::{
-    BatchAckRequest, FullGroup, GroupsToSet, HeartbeatData, LockBatchBody, QueryAssignmentRequest,
-    TopicsToSet,
+    BatchAckRequest, GroupsToSet, HeartbeatData, LockBatchBody, QueryAssignmentRequest,
+    SubscriptionGroupConfig, TopicsToSet,
 };
 use minimq_protocol::code::request;
 use minimq_protocol::header::SDK_PEER;
@@ -261,7 +261,7 @@ impl BodyResources {
             request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => {
                 names
                     .groups
-                    .push(FullGroup::from_json(body).ok()?.group_name.clone());
+                    .push(SubscriptionGroupConfig::from_json(body).ok()?.group_name);
             }
             request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => {
                 let groups = GroupsToSet::from_json(body).ok()?.groups;

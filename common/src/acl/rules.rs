@@ -46,6 +46,17 @@ impl Rules {
         }
     }
 
+    /// Only a Super user overrides a plain account with the same name. Otherwise anyone who may create ordinary users
+    /// could lock out a name server's administrators.
+    pub(super) fn add_catalog_users(&mut self, users: &Users) {
+        for (name, user) in &users.by_name {
+            if user.is_super || !self.accounts.contains_key(name.as_str()) {
+                self.accounts
+                    .insert(name.as_str().into(), Arc::new(Account::from_user(user)));
+            }
+        }
+    }
+
     /// Combines files in order. If several accounts have the same access key, the first counts. Calls `warn` for values
     /// that are suspicious but accepted.
     ///
@@ -128,7 +139,7 @@ impl Account {
     fn compile(raw: &RawAccount, mut warn: impl FnMut(String)) -> Result<Self, String> {
         let secret = raw.secret_key.as_ref().map_or("", |secret| &secret.0);
         check_length("accessKey", raw.access_key.as_deref().unwrap_or_default())?;
-        check_length("secretKey", secret)?;
+        check_secret(secret)?;
         let white_list =
             AddressList::parse(raw.white_remote_address.as_deref().unwrap_or_default())
                 .map_err(|error| format!("whiteRemoteAddress: {error}"))?;
@@ -196,6 +207,18 @@ impl Account {
             plain: None,
         }
     }
+}
+
+pub(super) fn check_secret(secret: &str) -> Result<(), String> {
+    /// Those of `conf/plain_acl.yml`.
+    const PUBLISHED: [&str; 2] = ["change-me-admin", "change-me-orders"];
+    if PUBLISHED.contains(&secret) {
+        return Err(
+            "secretKey is that of the example, which anyone can read: set a secret of your own"
+                .to_owned(),
+        );
+    }
+    check_length("secretKey", secret)
 }
 
 /// The error does not show `text`, which may be a secret.

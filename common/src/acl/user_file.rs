@@ -305,12 +305,12 @@ pub fn reload_changed_users(control: &AccessControl) {
 }
 
 /// Saves and activates the users received from the master or the catalog. Ignores the size limits, and overwrites a
-/// damaged file.
+/// damaged file. Returns them as they became active, so that any later change is another `Arc`.
 ///
 /// # Errors
 /// The file cannot be written. No user is added then, but existing users are still changed or deleted, since that may
 /// revoke a right.
-pub fn replace_users(control: &AccessControl, mut users: Users) -> Result<(), UserError> {
+pub fn replace_users(control: &AccessControl, mut users: Users) -> Result<Arc<Users>, UserError> {
     let mut sources = control.sources.lock();
     let file = sources.user_file()?;
     let before = file.users.clone();
@@ -328,13 +328,15 @@ pub fn replace_users(control: &AccessControl, mut users: Users) -> Result<(), Us
             file.activate_unsaved(users, cause.clone());
         }
     }
-    if file.users.by_name != before.by_name || file.users.origin != before.origin {
-        let source = file.users.origin.as_ref().map_or("master", |_| "catalog");
+    let activated = file.users.clone();
+    if activated.by_name != before.by_name || activated.origin != before.origin {
+        let source = activated.origin.as_ref().map_or("master", |_| "catalog");
         control.activate_rules(&sources);
         audit::log_local_change(&format!("take the users and policies of the {source}"));
     }
     control.update_health(&sources);
-    Ok(written?)
+    written?;
+    Ok(activated)
 }
 
 impl Users {

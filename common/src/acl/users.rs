@@ -42,7 +42,7 @@ impl UserError {
         Self::new(
             response::SYSTEM_ERROR,
             "this broker has no users: run `minimq node` with --key, which has them (docs/operate/deploy.md). With \
-             separate roles, start the broker with authenticationEnabled=true, authorizationEnabled=true, and \
+             separate roles, start the broker with authenticationEnabled=true and \
              initAuthenticationUser or migrateAuthFromV1Enabled=true",
         )
     }

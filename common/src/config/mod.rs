@@ -55,7 +55,7 @@ pub(crate) mod live;
 mod macros;
 mod paths;
 mod safety;
-mod security;
+pub(crate) mod security;
 pub(crate) mod sources;
 mod value;
 

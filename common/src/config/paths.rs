@@ -84,6 +84,18 @@ pub(super) fn exists_as_written(list: &str) -> bool {
         .any(|path| Path::new(path).exists())
 }
 
+/// Whether an ACL file has a list with items. Its existence proves nothing, because a server creates an empty file at
+/// startup. A file with errors counts, so that the server reports them.
+fn has_entries(acl_file: &[u8]) -> bool {
+    let has_items = |value: &serde_yaml_ng::Value| value.get(0).is_some();
+    match serde_yaml_ng::from_slice::<Option<serde_yaml_ng::Mapping>>(&crate::user_text::decode(
+        acl_file,
+    )) {
+        Ok(root) => root.unwrap_or_default().values().any(has_items),
+        Err(_) => true,
+    }
+}
+
 /// Looks for the ACL file under RocketMQ's home folder, then beside the configuration file.
 ///
 /// Returns `None` if nothing is found, or if `DEFAULT_ACL_FILE` in the working directory has entries. The server then
@@ -92,14 +104,7 @@ pub(super) fn find_acl_file(
     rocketmq_home: Option<String>,
     config_file: Option<&Path>,
 ) -> Option<PathBuf> {
-    // An entry is a YAML list item. The file's existence proves nothing, because a server creates an empty file at
-    // startup.
-    let is_entry = |line: &[u8]| line.trim_ascii_start().starts_with(b"-");
-    if std::fs::read(DEFAULT_ACL_FILE).is_ok_and(|text| {
-        crate::user_text::decode(&text)
-            .split(|byte| *byte == b'\n')
-            .any(is_entry)
-    }) {
+    if std::fs::read(DEFAULT_ACL_FILE).is_ok_and(|bytes| has_entries(&bytes)) {
         return None;
     }
     let home = rocketmq_home.or_else(|| std::env::var("ROCKETMQ_HOME").ok());

@@ -62,7 +62,7 @@ const TUNING_WORDS: &[&str] = &["cache", "interval"];
 
 // Both texts continue an error message after the word "expected".
 const ACCESS_ADVICE: &str = "a key that this program reads. Brokers and filter servers check clients with \
-    aclEnable=true, or with authenticationEnabled=true and authorizationEnabled=true; name servers with \
+    aclEnable=true, or with authenticationEnabled=true; name servers with \
     aclEnable=true. A proxy leaves the check to the brokers";
 const TLS_ADVICE: &str = "a key that this program reads. TLS is set by tls.server.mode=enforcing, tls.server.certPath \
     and tls.server.keyPath, and towards other servers by tls.enable=true";
@@ -112,7 +112,7 @@ pub(super) fn security_settings(text: &str) -> impl Iterator<Item = (&str, &str)
 }
 
 /// Whether the name of an undeclared key or field suggests that its value is a secret.
-pub(crate) fn looks_secret(name: &str) -> bool {
+pub fn looks_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     [
         "secret",

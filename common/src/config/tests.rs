@@ -184,7 +184,7 @@ fn keys_without_effect_and_repeated_keys_warn() {
 #[test]
 fn wrong_values_at_start_are_all_named_with_place_and_expectation() {
     let (_folder, path, sources) = file(
-        "listenPort=0\nbrokerId=abc\nbrokerRole=MASTER\nlongPollingEnable=yes\nmappedFileSizeCommitLog=1T\n\
+        "listenPort=0\nbrokerId=abc\nbrokerRole=MASTER\nlongPollingEnable=yes\nmappedFileSizeCommitLog=1X\n\
          ratio=NaN\nstorePathRootDir=\nheldPulls=99999999999\n",
     );
     let mut sources = sources.with_variables(variables(&[("MINIMQ_TWICEHELD", "x")]));
@@ -199,7 +199,7 @@ fn wrong_values_at_start_are_all_named_with_place_and_expectation() {
         format!("{path}:3: brokerRole=MASTER is wrong: expected one of ASYNC_MASTER SLAVE"),
         format!("{path}:4: longPollingEnable=yes is wrong: expected true or false"),
         format!(
-            "{path}:5: mappedFileSizeCommitLog=1T is wrong: expected a number of bytes, as in 1048576 or 1M"
+            "{path}:5: mappedFileSizeCommitLog=1X is wrong: expected a number of bytes, as in 1048576 or 1M"
         ),
         format!("{path}:6: ratio=NaN is wrong: expected a number"),
         format!("{path}:7: storePathRootDir= is wrong: expected a path"),

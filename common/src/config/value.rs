@@ -1,5 +1,6 @@
 //! The value types of configuration keys.
 
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
@@ -97,6 +98,18 @@ impl Value for String {
     }
 }
 
+impl Value for IpAddr {
+    const EXPECTED: &'static str = "an IP address, such as 127.0.0.1 or ::";
+
+    fn parse(text: &str, _reading: Reading) -> Result<Self, String> {
+        crate::listen::parse_ip(text).ok_or_else(|| Self::EXPECTED.to_owned())
+    }
+
+    fn show(&self) -> Option<String> {
+        Some(self.to_string())
+    }
+}
+
 impl Value for PathBuf {
     const EXPECTED: &'static str = "a path";
 
@@ -139,8 +152,8 @@ impl<T: Value> Value for Option<T> {
     }
 }
 
-/// A number of bytes, with an optional unit `K`, `M` or `G` (1024-based, any case). It is formatted without a unit,
-/// because Apache RocketMQ cannot parse units.
+/// A number of bytes, with an optional unit in any case: `K`, `KB` and `KiB` all mean 1024, and likewise with `M`, `G`
+/// and `T`. It is formatted without a unit, because Apache RocketMQ cannot parse units.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ByteSize(pub u64);
 
@@ -157,11 +170,14 @@ impl Value for ByteSize {
 
     fn parse(text: &str, _reading: Reading) -> Result<Self, String> {
         let text = text.trim();
-        let (digits, shift) = match text.as_bytes().last() {
-            Some(b'k' | b'K') => (&text[..text.len() - 1], 10),
-            Some(b'm' | b'M') => (&text[..text.len() - 1], 20),
-            Some(b'g' | b'G') => (&text[..text.len() - 1], 30),
-            _ => (text, 0),
+        let (digits, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+        let shift = match unit.to_ascii_lowercase().as_str() {
+            "" | "b" => 0,
+            "k" | "kb" | "kib" => 10,
+            "m" | "mb" | "mib" => 20,
+            "g" | "gb" | "gib" => 30,
+            "t" | "tb" | "tib" => 40,
+            _ => return Err(Self::EXPECTED.to_owned()),
         };
         let bytes = digits
             .trim_end()

@@ -21,7 +21,6 @@ use minimq_remoting::{ClientTls, ServerTls};
 use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
 
-use crate::acl::AccessControl;
 use crate::http::HttpAcceptor;
 
 pub use keys::{Exporter, Labels, MonitoringKeys};
@@ -40,6 +39,17 @@ pub struct Trouble {
 }
 
 impl Trouble {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_problem(self) -> Problem {
+        let impact = if self.is_waiting {
+            Impact::Degraded
+        } else {
+            Impact::NotReady
+        };
+        Problem::new(impact, ProblemKind::Server, self.reason)
+    }
+
     /// A problem that makes a role not ready.
     pub fn new(reason: impl Into<String>) -> Self {
         Self {
@@ -78,15 +88,11 @@ impl Trouble {
     }
 }
 
-/// Warnings about settings that are less secure than they look: published example secrets, or unverified TLS
-/// certificates.
+/// The warning that a CA is given, but the operator has switched its check off.
 #[must_use]
-pub fn security_warnings(access: Option<&AccessControl>, tls: &ClientTls) -> Vec<Problem> {
-    let mut list = ProblemList::default();
-    let secrets = access.and_then(AccessControl::example_secrets_warning);
-    list.add(Impact::Warning, ProblemKind::Access, secrets);
-    list.add(Impact::Warning, ProblemKind::Tls, tls.unchecked_authority());
-    list.problems
+pub fn tls_warning(tls: &ClientTls) -> Option<Problem> {
+    let reason = tls.unchecked_authority()?;
+    Some(Problem::new(Impact::Warning, ProblemKind::Tls, reason))
 }
 
 /// A role whose health and metrics are served.
@@ -111,14 +117,7 @@ pub trait Monitored: Send + Sync + 'static {
     /// All that is wrong with the role. `/readyz` and the metrics show this list.
     fn problems(&self) -> ProblemList {
         let mut problems = ProblemList::default();
-        if let Some(trouble) = self.trouble() {
-            let impact = if trouble.is_waiting {
-                Impact::Degraded
-            } else {
-                Impact::NotReady
-            };
-            problems.add(impact, ProblemKind::Server, Some(trouble.reason));
-        }
+        problems.extend(self.trouble().map(Trouble::into_problem));
         problems
     }
 

@@ -1,52 +1,52 @@
 //! JSON answers that list the producers and consumers connected to a broker.
 
-use super::{
-    ConsumeFromWhere, ConsumeType, Extended, MessageModel, SubscriptionData, body, body_methods,
-};
+use super::{ConsumeFromWhere, ConsumeType, MessageModel, SubscriptionData, body};
+use crate::json::{BodyError, FromValue, ToJson, Value, Writer};
 use std::collections::BTreeMap;
 
-/// A consumer group's connections, with the client versions that mini-MQ adds.
-#[doc(hidden)]
-pub type FullConsumerConnection = Extended<ConsumerConnection, ClientVersions>;
-/// A producer group's connections, with the client versions that mini-MQ adds.
-#[doc(hidden)]
-pub type FullProducerConnection = Extended<ProducerConnection, ClientVersions>;
-
-body_methods!(FullConsumerConnection, Fastjson);
-body_methods!(FullProducerConnection, Fastjson);
-
-body! {
-    /// The fields that mini-MQ adds to a list of connections. RocketMQ's tools ignore them.
-    #[derive(Eq)]
-    #[non_exhaustive]
-    #[doc(hidden)]
-    pub struct ClientVersions: Fastjson {
-        /// Client id → the version of its library, for clients that report it.
-        client_versions: Option<BTreeMap<String, String>> = "clientVersions";
-    }
-}
+/// The library versions of the clients that report one, by client id. Only mini-MQ's brokers list them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ClientVersions(BTreeMap<String, String>);
 
 impl ClientVersions {
     /// The ext field in which a client's heartbeat carries its library version. The version number in the frame header
     /// can only denote a RocketMQ release.
+    #[doc(hidden)]
     pub const FIELD: &str = "clientVersion";
 
-    /// Adds a client.
-    pub fn insert(&mut self, client_id: &str, version: &str) {
-        let versions = self.client_versions.get_or_insert_default();
-        versions.insert(client_id.to_owned(), version.to_owned());
+    /// Adds the clients of another list.
+    pub fn merge(&mut self, other: Self) {
+        self.0.extend(other.0);
     }
 
     /// The library version that the client has reported, or else the name of the RocketMQ release that its `version`
     /// number denotes.
     pub fn of(&self, client: &Connection) -> String {
-        let reported = self
-            .client_versions
-            .as_ref()
-            .and_then(|versions| versions.get(&client.client_id));
-        reported
-            .cloned()
-            .unwrap_or_else(|| crate::version::name(client.version).into_owned())
+        let reported = self.0.get(&client.client_id).cloned();
+        reported.unwrap_or_else(|| crate::version::name(client.version).into_owned())
+    }
+}
+
+impl FromIterator<(String, String)> for ClientVersions {
+    fn from_iter<I: IntoIterator<Item = (String, String)>>(versions: I) -> Self {
+        Self(BTreeMap::from_iter(versions))
+    }
+}
+
+impl FromValue for ClientVersions {
+    fn from_value(value: &Value<'_>) -> Result<Option<Self>, BodyError> {
+        Ok(BTreeMap::from_value(value)?.map(Self))
+    }
+}
+
+impl ToJson for ClientVersions {
+    fn write(&self, writer: &mut Writer) {
+        self.0.write(writer);
+    }
+
+    /// Without a version to report, the answer is exactly RocketMQ's.
+    fn is_null(&self) -> bool {
+        self.0.is_empty()
     }
 }
 
@@ -79,6 +79,9 @@ body! {
         message_model: Option<MessageModel> = "messageModel";
         /// Topic → subscription.
         subscription_table: BTreeMap<String, SubscriptionData> = "subscriptionTable";
+    } then {
+        /// The members' library versions.
+        client_versions: ClientVersions = "clientVersions";
     }
 }
 
@@ -88,6 +91,9 @@ body! {
     pub struct ProducerConnection: Fastjson {
         /// The members of the group.
         connection_set: Vec<Connection> = "connectionSet";
+    } then {
+        /// The members' library versions.
+        client_versions: ClientVersions = "clientVersions";
     }
 }
 

@@ -35,6 +35,8 @@ body! {
     pub struct MixedMember: Standard {
         /// Its client id.
         client_id: String = "clientId";
+        /// For how long the group's subscriptions have differed. `None` if the broker does not say.
+        lasted_ms: Option<i64> = "lastedMillis";
         /// The topics in which its subscription differs.
         topics: Vec<String> = "topics";
     }
@@ -72,7 +74,7 @@ body! {
 }
 
 body! {
-    /// A timed message that has not been delivered yet.
+    /// A timed message that has not been delivered yet, or the message of an open transaction.
     #[derive(Eq)]
     pub struct WaitingMessage: Standard {
         /// Bytes of its body as it is stored.
@@ -81,7 +83,7 @@ body! {
         born_timestamp: i64 = "bornTimestamp";
         /// The broker that stores the message.
         broker_name: String = "brokerName";
-        /// When it is due, ms since 1970.
+        /// When it is due, ms since 1970. 0 for a transaction.
         due_timestamp: i64 = "dueTimestamp";
         /// The id that its producer gave it.
         id: String = "id";
@@ -89,13 +91,15 @@ body! {
         keys: String = "keys";
         /// The offset id of the waiting record.
         offset_id: String = "offsetId";
+        /// The producer group of a transaction.
+        producer_group: Option<String> = "producerGroup";
         /// The queue to which it will be delivered.
         queue_id: i32 = "queueId";
         /// The handle for recalling the message. `None` if the message has no id.
         recall_handle: Option<String> = "recallHandle";
         /// Its tag.
         tags: String = "tags";
-        /// The message's offset in the broker's internal queue of timed messages.
+        /// The message's offset in the broker's internal queue of timed messages, or of half messages.
         timer_offset: i64 = "timerOffset";
     }
 }

@@ -15,8 +15,6 @@ body! {
         clients: i64 = "clients";
         /// The number of open connections.
         connections: i64 = "connections";
-        /// The number of clients that have set a namespace although the proxy ignores namespaces.
-        ignored_namespaces: i64 = "ignoredNamespaces";
         /// Whether the proxy has been asked to stop.
         is_stopping: bool = "stopping";
         /// The problem that keeps the proxy from serving new clients, if any.

@@ -8,6 +8,8 @@ body! {
     pub struct QuotaUsage: Standard {
         /// One-way sends that the quota has dropped. They are included in `limited`.
         dropped: i64 = "dropped";
+        /// Whether nobody has set this `log.bytes`, which keeps the largest topic from filling the disk.
+        is_disk_share: bool = "isDiskShare";
         /// What the quota applies to: `topic`, `group` or `account`.
         kind: String = "kind";
         /// The allowed messages or bytes per second. If `quota` is `log.bytes`, the allowed bytes in the log.

@@ -132,14 +132,18 @@ body! {
         cursor: i64 = "cursor";
         /// Messages that were handed out, and are not acknowledged.
         in_flight: i64 = "inFlight";
-        /// Offset of the first message that is not acknowledged.
+        /// How often the first message that is not acknowledged has been handed out.
+        oldest_attempts: i64 = "oldestAttempts";
+        /// Whether that message is received in order, so that it holds up its message group.
+        oldest_is_ordered: bool = "oldestIsOrdered";
+        /// Offset of that message.
         oldest_offset: i64 = "oldestOffset";
         /// When that message was stored, ms since 1970. 0 if there is none.
         oldest_timestamp: i64 = "oldestTimestamp";
+        /// Whether that message has failed, and waits for its retry.
+        oldest_waits_for_retry: bool = "oldestWaitsForRetry";
         /// The queue.
         queue: MessageQueue = "queue";
-        /// Whether the topic is of type FIFO, but the group does not receive it in order.
-        unordered: bool = "unordered";
         /// Messages that were not handed out yet.
         waiting: i64 = "waiting";
     }

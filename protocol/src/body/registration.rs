@@ -94,8 +94,9 @@ impl RegisterBrokerBody {
         })
     }
 
-    /// Writes the compressed form, at zlib level 9 like Java. This form omits each topic's `topicSysFlag` and `order`.
-    /// The request's `bodyCrc32` is computed over these bytes.
+    /// Writes the compressed form, at zlib level 9 like Java. This form omits each topic's `topicSysFlag` and `order`,
+    /// and its attributes, which name servers of 4.x cannot read. The request's `bodyCrc32` is computed over these
+    /// bytes.
     #[cfg(feature = "zlib")]
     pub fn to_compressed(&self) -> Vec<u8> {
         // Writing to memory cannot fail.

@@ -1,6 +1,6 @@
-//! The JSON form of a broker's table of topics, as in RocketMQ 4.9.8.
+//! The JSON form of a broker's table of topics.
 
-use super::{body, wire_enum};
+use super::{Attributes, body, wire_enum};
 use std::collections::BTreeMap;
 
 body! {
@@ -37,7 +37,7 @@ wire_enum! {
 }
 
 body! {
-    /// One topic at one broker.
+    /// One topic at one broker. It may gain fields, so end a literal with `..TopicConfig::new(name)`.
     #[derive(Eq)]
     pub struct TopicConfig: Fastjson {
         /// Whether this is an ordered topic, whose producers keep each key in a fixed queue.
@@ -54,6 +54,9 @@ body! {
         topic_sys_flag: i32 = "topicSysFlag";
         /// The number of writable queues.
         write_queue_nums: i32 = "writeQueueNums", default 16;
+    } then {
+        /// Settings such as `message.type` and `reserve.time`. Brokers before RocketMQ 5 have none.
+        attributes: Option<Attributes> = "attributes";
     }
 }
 
@@ -64,6 +67,19 @@ impl TopicConfig {
             topic_name: topic_name.into(),
             ..TopicConfig::default()
         }
+    }
+
+    /// The attribute `message.type`, if it is set.
+    pub fn message_type(&self) -> Option<&str> {
+        self.attributes
+            .as_ref()?
+            .get("message.type")
+            .map(String::as_str)
+    }
+
+    /// Whether the topic's message type is `FIFO`, so that it is consumed in order.
+    pub fn is_fifo(&self) -> bool {
+        self.message_type() == Some("FIFO")
     }
 }
 
@@ -76,5 +92,14 @@ body! {
         data_version: DataVersion = "dataVersion";
         /// Topic → configuration.
         topic_config_table: BTreeMap<String, TopicConfig> = "topicConfigTable";
+    }
+}
+
+body! {
+    /// Request `UPDATE_AND_CREATE_TOPIC_LIST` (18).
+    #[doc(hidden)]
+    pub struct TopicsToSet: Fastjson, large {
+        /// The topics, with changes of their attributes.
+        topics: Vec<TopicConfig> = "topicConfigList";
     }
 }

@@ -1,19 +1,33 @@
 //! Compresses and decompresses message bodies in the zlib format (RFC 1950).
 
+use std::cell::Cell;
+
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, Status};
 
 use super::initial_capacity;
 
+thread_local! {
+    /// The compressor that this thread has used last. A new one has to allocate and clear some 300 KiB.
+    static SPARE_COMPRESSOR: Cell<Option<(Compression, Compress)>> = const { Cell::new(None) };
+}
+
 pub(super) fn deflate(body: &[u8], level: i32) -> Result<Vec<u8>, flate2::CompressError> {
     let level = Compression::new(u32::try_from(level.clamp(0, 9)).unwrap_or(5));
-    // `true`: write the zlib header and checksum.
-    let mut compressor = Compress::new(level, true);
+    let mut compressor = match SPARE_COMPRESSOR.take() {
+        Some((spare_level, mut spare)) if spare_level == level => {
+            spare.reset();
+            spare
+        }
+        // `true`: write the zlib header and checksum.
+        _ => Compress::new(level, true),
+    };
     let mut out = Vec::with_capacity(body.len() / 2 + 64);
     loop {
         let rest = body
             .get(saturating_usize(compressor.total_in())..)
             .unwrap_or_default();
         if compressor.compress_vec(rest, &mut out, FlushCompress::Finish)? == Status::StreamEnd {
+            SPARE_COMPRESSOR.set(Some((level, compressor)));
             return Ok(out);
         }
         out.reserve(body.len() / 2 + 64);

@@ -53,3 +53,7 @@ pub const TRANSACTION_ROLLBACK: i32 = 12;
 /// have left the group. A broker that supports the field echoes it in its answer.
 #[doc(hidden)]
 pub const FROM_FORMER_MEMBERS: &str = "fromFormerMembers";
+/// A header field that mini-MQ adds to the answer to such a request: its topics with `message.type=FIFO`, with commas
+/// between them.
+#[doc(hidden)]
+pub const FIFO_TOPICS: &str = "fifoTopics";

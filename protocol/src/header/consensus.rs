@@ -69,6 +69,8 @@ header! {
         in_sync: Cow<'a, str> = b"inSync",
         /// The version of the in-sync set, which increases with each change.
         version: i64 = b"version",
+        /// How many brokers the set has, whether they run or not.
+        member_count: Option<i64> = b"memberCount",
         /// Whether the master must step down.
         step_down: bool = b"stepDown" or false,
         /// The name server's time, ms since 1970. The broker uses it only to warn if their clocks differ.

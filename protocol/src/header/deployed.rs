@@ -4,6 +4,8 @@ use super::header;
 
 /// A filter server sets this field in its registration if it can run deployed filters.
 pub const JUDGES: &str = "judges";
+/// A filter server sets this field in its registration if it listens on loopback only because that is the default.
+pub const CONFINED: &str = "confined";
 /// A filter server that pulls under its own group name sets this field to the group of the consumer that it serves.
 pub const FOR_GROUP: &str = "forGroup";
 

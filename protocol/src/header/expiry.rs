@@ -32,3 +32,8 @@ header! {
         new_hours: i64 = b"newHours" or 0,
     }
 }
+
+impl PreviewExpiryResponse {
+    /// The retention time of dead letters that are kept until they are handled. No broker key allows a longer one.
+    pub const UNLIMITED_HOURS: i64 = 1_000_000;
+}

@@ -19,18 +19,20 @@ pub const REPLACED_MASTER: &str = "replacedMaster";
 /// The key under which a mini-MQ server reports why it cannot do its job; absent if the server is healthy. It appears
 /// in a broker's runtime table, and as an ext field in the answers to `GET_NAMESRV_CONFIG` and `GET_FILTER_STATS`.
 pub const TROUBLE: &str = "trouble";
-/// A key prefix in a broker's runtime table, followed by a producer group. The value counts the open transactions that
-/// the broker could not check, because no producer of the group could be asked.
+/// A key prefix in a broker's runtime table, followed by `TOPIC@GROUP`. The value counts the open transactions that the
+/// broker could not check, because no producer of the group could be asked.
 #[doc(hidden)]
 pub const UNASKED_TRANSACTIONS: &str = "unaskedTransactions.";
+/// As [`UNASKED_TRANSACTIONS`], for the transactions that many checks have left undecided.
+#[doc(hidden)]
+pub const UNDECIDED_TRANSACTIONS: &str = "undecidedTransactions.";
 
 /// The key of the mini-MQ version in a broker's runtime table.
 #[doc(hidden)]
 pub const MINIMQ_VERSION: &str = "minimqVersion";
 
 /// An ext field that asks to include broker sets that are down. `GET_BROKER_CLUSTER_INFO` then also lists sets whose
-/// last broker has recently gone. In `GET_ROUTEINFO_BY_TOPIC`, the route of an ordered topic also has the queues that
-/// the catalog assigns to such sets.
+/// last broker has recently gone. In `GET_ROUTEINFO_BY_TOPIC`, the route also has the topic's queues at such sets.
 #[doc(hidden)]
 pub const WITH_ABSENT_SETS: &str = "withAbsentSets";
 

@@ -12,6 +12,13 @@ pub const POLLING_FULL: i32 = 209;
 pub const POLLING_TIMEOUT: i32 = 210;
 /// The maximum number of messages that one request receives.
 pub const MOST_RECEIVED: i32 = 32;
+/// An ext field of `POP_MESSAGE`, mini-MQ only: how many messages the consumer takes, up to [`MOST_FETCHED_AHEAD`]. It
+/// overrides `maxMsgNums`, which other brokers refuse beyond [`MOST_RECEIVED`].
+#[doc(hidden)]
+pub const FETCH_AHEAD: &str = "fetchAhead";
+/// The limit of [`FETCH_AHEAD`].
+#[doc(hidden)]
+pub const MOST_FETCHED_AHEAD: i32 = 256;
 /// The longest time for which a request hides a message: 12 hours, as in RocketMQ's proxy.
 pub const LONGEST_INVISIBLE_MS: i64 = 12 * 3_600_000;
 /// An ext field in mini-MQ's answers: how many of the request's [`ReceiptHandle`]s were stale. A stale handle refers to
@@ -21,6 +28,17 @@ pub const STALE: &str = "stale";
 /// group, but delivers no message.
 #[doc(hidden)]
 pub const BEGIN_ONLY: &str = "beginOnly";
+/// An ext field of `POP_MESSAGE`, mini-MQ only: the consumer may have messages from other requests, so it announces
+/// when it begins a [`TRIAL`].
+#[doc(hidden)]
+pub const ANNOUNCES_TRIALS: &str = "announcesTrials";
+/// An ext field of the answer to a request with [`ANNOUNCES_TRIALS`]: its only message may have killed a consumer. The
+/// consumer must work on nothing else beside it, and first send the outcome [`BEGIN_TRIAL`].
+#[doc(hidden)]
+pub const TRIAL: &str = "trial";
+/// The outcome of `CHANGE_MESSAGE_INVISIBLETIME` that announces a [`TRIAL`]. It leaves the invisible time as it is.
+#[doc(hidden)]
+pub const BEGIN_TRIAL: &str = "beginTrial";
 
 header! {
     /// Request `POP_MESSAGE` (200050).
@@ -72,6 +90,8 @@ header! {
         start_offset_info: Option<&'a str> = b"startOffsetInfo",
         /// `0 queueId offset,offset,…` for each queue, separated by `;`.
         msg_offset_info: Option<&'a str> = b"msgOffsetInfo",
+        /// mini-MQ only: `true` if each message holds up the later ones of its message group.
+        in_order: Option<bool> = b"inOrder",
     }
 
     /// Request `ACK_MESSAGE` (200051).

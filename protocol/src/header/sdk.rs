@@ -60,6 +60,8 @@ header! {
         topic: Option<&'a str> = b"topic",
         /// Whether to create that topic if the broker's settings allow it.
         creates: bool = b"create" or false,
+        /// The number of queues that a created topic gets.
+        new_topic_queues: Option<i32> = b"defaultTopicQueueNums",
         consumer_group: Option<&'a str> = b"consumerGroup",
         /// The type of the filter expression: `TAG` or `SQL92`.
         exp_type: Option<&'a str> = b"expType",

@@ -97,6 +97,10 @@ header! {
         after_timestamp: i64 = b"afterTimestamp" or -1,
         /// For pagination: `lastOffset` of the previous answer.
         after_offset: i64 = b"afterOffset" or -1,
+        /// Lists the open transactions instead, without pagination.
+        transactions: bool = b"transactions" or false,
+        /// Lists only the transactions of this producer group.
+        producer_group: Option<&'a str> = b"producerGroup",
     }
 
     /// The ext fields in an answer to a send when nothing was stored.

@@ -5,12 +5,18 @@ use std::fmt;
 
 use crate::hash::java_string_hash;
 use crate::header::SendMessageAnswer;
+use crate::properties::Properties;
 use crate::{ExtFields, FieldSink, Header, HeaderError};
 
 /// The topic attribute with the window, in seconds.
 pub const WINDOW_ATTRIBUTE: &str = "dedup.window";
 /// The message property in which an application sets the deduplication id.
 pub const DEDUP_ID: &str = "DEDUP_ID";
+/// The property that a broker adds to a message with a [`DEDUP_ID`]. It starts with the [`id_hash`]. An application
+/// that copies the properties of a received message copies both, which shows that it has not chosen the id itself.
+pub const DEDUP_MARK: &str = "DEDUP_MARK";
+/// The end of a [`DEDUP_MARK`] if the message has its id from a received message.
+pub const INHERITED: &str = "-inherited";
 /// The ext field with a topic's window, in the answer to `DESCRIBE_FOR_SDK`.
 pub const WINDOW_FIELD: &str = "dedupWindow";
 /// The ext field of a send's answer that is `true` if all of its messages were duplicates.
@@ -24,6 +30,44 @@ pub const SHORT_WINDOW: &str = "dedupShortWindow@";
 
 /// A longer unique key is left out of a [`Placement`], so that the answer to a batch stays small.
 const MAX_KEY_LEN: usize = 128;
+
+/// The start of the [`DEDUP_MARK`] of a message with this id.
+pub fn id_hash(id: &str) -> String {
+    format!("{:08x}", java_string_hash(id))
+}
+
+/// The [`DEDUP_ID`] of a message that is being sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SentId<'a> {
+    /// The sender has chosen it.
+    Own(&'a str),
+    /// The sender has copied it from a received message.
+    Inherited(&'a str),
+}
+
+impl<'a> SentId<'a> {
+    /// `None` if the message has no id.
+    pub fn of(sent: Properties<'a>) -> Option<Self> {
+        let id = sent.get(DEDUP_ID).filter(|id| !id.is_empty())?;
+        Some(match sent.get(DEDUP_MARK) {
+            Some(mark) if mark.starts_with(&id_hash(id)) => Self::Inherited(id),
+            _ => Self::Own(id),
+        })
+    }
+
+    /// Whether every topic honours the id.
+    pub fn is_own(self) -> bool {
+        matches!(self, Self::Own(_))
+    }
+
+    /// The [`DEDUP_MARK`] with which the message is stored.
+    pub fn mark(self) -> String {
+        match self {
+            Self::Own(id) => id_hash(id),
+            Self::Inherited(id) => id_hash(id) + INHERITED,
+        }
+    }
+}
 
 /// Where one message of a send is stored. Formatted as `QUEUE:OFFSET`, or `QUEUE:OFFSET:KEY` for a duplicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -40,6 +40,10 @@ pub const CLIENT_GATEWAY_FIELD: &str = "clientGateway";
 /// server needs it from every broker set.
 pub const OPEN_ACCESS_FIELD: &str = "admitsAnybody";
 
+/// In a broker's answer to a filter server's registration: the broker has access control. RocketMQ's brokers send neither
+/// this field nor [`OPEN_ACCESS_FIELD`].
+pub const CHECKS_ACCESS_FIELD: &str = "checksAccess";
+
 /// The configuration key and registration field for a broker set's *advertised* address, at which classic clients reach
 /// the set's gateways.
 pub const ACCESS_ADDRESS: &str = "remotingAccessAddr";
@@ -130,8 +134,6 @@ body! {
         cluster: Option<String> = "cluster";
         /// The filter servers, by the address of their broker.
         filter_servers: BTreeMap<String, Vec<String>> = "filterServers";
-        /// Whether the set admits any client.
-        is_open: bool = "isOpen";
         /// The brokers' addresses by id. The master has 0.
         members: BTreeMap<i64, String> = "members";
     }

@@ -22,6 +22,16 @@ pub const SYNC_MICROS: &str = "syncMicros";
 /// The field of a name server's answer, or the key in a broker's runtime table, that has a [`Deployment`].
 pub const DEPLOYMENT: &str = "deployment";
 
+/// Why a node ends the connections of its clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DismissalCause {
+    /// The node cannot reach its set, so a balancer should lead clients to the other nodes.
+    CutOff,
+    /// Clients should look their address up again, which leads to the second site. A balancer must keep this site's
+    /// nodes, because the standby and the administrator reach them through it.
+    Fenced,
+}
+
 body! {
     /// Describes the node in which a server runs, and its peers. Tools use this to name the nodes that no longer
     /// answer.

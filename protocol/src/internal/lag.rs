@@ -36,6 +36,9 @@ body! {
         /// The rates at which messages arrive and are consumed. `None` until the broker has observed the group for some
         /// seconds.
         flow: Option<Flow> = "flow";
+        /// Whether the group has no member, but a worker still has time to finish a message. A worker over HTTP is a
+        /// member only for a while after its last request.
+        has_busy_worker: bool = "hasBusyWorker";
         /// Whether the group has a deployed filter, which may yet drop some of the counted messages.
         has_deployed_filter: bool = "hasDeployedFilter";
         /// How long the group has been idle, as seen by this master: without members, consumption or a move of its

@@ -1,7 +1,7 @@
 //! Validates the settings of topics and consumer groups. Brokers and admin tools share these rules.
 
 use super::attributes::{DEDUP_WINDOW, SEND_BYTES, SEND_RATE};
-use crate::body::{FullGroup, FullTopic, RetryPolicy};
+use crate::body::{RetryPolicy, SubscriptionGroupConfig, TopicConfig};
 use crate::{name, perm};
 
 /// The maximum number of queues of one topic at one broker, because many requests iterate over all of them.
@@ -76,7 +76,7 @@ fn check_queues(key: &'static str, count: i32) -> Result<(), SettingError> {
 
 /// Validates a topic from a create or update request. Its attributes are edits: `+key` sets one, and `-key` removes
 /// one.
-pub fn check_topic(topic: &FullTopic) -> Result<(), SettingError> {
+pub fn check_topic(topic: &TopicConfig) -> Result<(), SettingError> {
     check_queues("readQueueNums", topic.read_queue_nums)?;
     check_queues("writeQueueNums", topic.write_queue_nums)?;
     if !perm::is_valid(topic.perm) {
@@ -86,7 +86,7 @@ pub fn check_topic(topic: &FullTopic) -> Result<(), SettingError> {
         return Err(SettingError::SysFlag(topic.topic_sys_flag));
     }
     let name = &topic.topic_name;
-    if let Some(changes) = &topic.extras.attributes
+    if let Some(changes) = &topic.attributes
         && (name.starts_with(name::RETRY_PREFIX) || name.starts_with(name::DLQ_PREFIX))
     {
         let is_set = |key: &&str| changes.contains_key(&format!("+{key}"));
@@ -104,7 +104,7 @@ pub fn check_topic(topic: &FullTopic) -> Result<(), SettingError> {
 }
 
 /// Checks a group, apart from its attributes.
-pub fn check_group(group: &FullGroup) -> Result<(), SettingError> {
+pub fn check_group(group: &SubscriptionGroupConfig) -> Result<(), SettingError> {
     if group.group_name.is_empty() {
         return Err(SettingError::NoGroupName);
     }
@@ -126,7 +126,6 @@ pub fn check_group(group: &FullGroup) -> Result<(), SettingError> {
         return Err(SettingError::GroupTooLarge(len));
     }
     group
-        .extras
         .group_retry_policy
         .as_ref()
         .map_or(Ok(()), check_policy)

@@ -45,6 +45,8 @@ wire_enum! {
         Retry = "retry",
         /// A dead letter that has been neither replayed nor discarded.
         DeadLetter = "dead-letter",
+        /// A scheduled message that will never be delivered.
+        Recalled = "recalled",
     }
 }
 
@@ -94,7 +96,9 @@ body! {
         has_filter: bool = "hasFilter";
         /// Whether the group has a member.
         is_online: bool = "isOnline";
-        /// The state according to the group's offset. A [`FailedDelivery`] overrides it.
+        /// When a seek last moved the group to this message or an earlier one, as far as this master has seen.
+        sought_ms: Option<i64> = "soughtMillis";
+        /// The state according to the group's offset. A [`FailedDelivery`] after `sought_ms` overrides it.
         state: Consumption = "state";
     }
 }

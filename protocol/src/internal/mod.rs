@@ -14,6 +14,7 @@ pub mod lag;
 pub mod limits;
 pub mod locate;
 pub mod member_health;
+pub mod message_group;
 pub mod on_error;
 pub mod remains;
 pub mod request_traits;
@@ -37,6 +38,12 @@ pub fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
         .ok_or_else(|| format!("\"{text}\" is not a length of time: use 500ms, 90s, 1h30m or 300d"))
 }
 
+/// The items of a list of addresses that a user has written, which `;` or `,` separates.
+pub fn address_list(text: &str) -> impl Iterator<Item = &str> {
+    let items = text.split([';', ',']).map(str::trim);
+    items.filter(|item| !item.is_empty())
+}
+
 /// The permission of an ordinary topic.
 pub const READ_WRITE: i32 = crate::perm::READ | crate::perm::WRITE;
 
@@ -46,6 +53,14 @@ pub const MASTER_ID: i64 = 0;
 /// Marks a `DESCRIBE_FOR_SDK` request that a proxy sends only to test whether the broker is alive. Any answer, even an
 /// error, counts as alive.
 pub const PROBE_FIELD: &str = "probe";
+
+/// In the answer to `DESCRIBE_FOR_SDK`: the bytes up to which the client may enlarge the topic's batches of its own
+/// accord. It is missing if a quota limits the rate of the client's sends. A broker that sets it also reads
+/// [`BORN_TIMES_FIELD`].
+pub const LARGE_BATCH_FIELD: &str = "largeBatchBytes";
+
+/// In a batch send: the born time of each message in ms, comma-separated. Without it, all have that of the header.
+pub const BORN_TIMES_FIELD: &str = "bornTimes";
 
 /// In a `READ_LOG` request: the backup tool reports that the record at the requested offset is damaged. The broker then
 /// checks that record.
@@ -63,6 +78,13 @@ pub const BACKED_UP_FIELD: &str = "backedUp";
 /// queue ids. A new group that consumes only new messages starts at these offsets.
 pub const QUEUE_ENDS_FIELD: &str = "queueEnds";
 
+/// In a POP request or in `QUERY_CONSUMER_OFFSET`: a new group starts at the end even if the topic is young. Without
+/// this field, RocketMQ's rule gives the group all messages of a topic that is still wholly in memory.
+pub const STRICT_END_FIELD: &str = "strictEnd";
+
+/// In `QUERY_CONSUMER_OFFSET`: if the group has no offset, the consumer will read the topic from its beginning.
+pub const FROM_BEGINNING_FIELD: &str = "fromBeginning";
+
 /// The prefix of the keys `lostMessages.TOPIC@GROUP`, which count the messages that were removed before the group
 /// consumed them. They appear in a broker's runtime table and in the answer to `GET_CONSUME_STATS`.
 pub const LOST_MESSAGES: &str = "lostMessages.";
@@ -73,6 +95,10 @@ pub const WITHOUT_DROPPED_FIELD: &str = "withoutDroppedTopics";
 
 /// In `UPDATE_CONSUMER_OFFSET`: an operator has chosen this offset, and the group's consumers must continue from it.
 pub const SEEK_FIELD: &str = "seek";
+
+/// In `RESET_CONSUMER_CLIENT_OFFSET`: the broker's time in ms. No message below the new offsets is younger, unless the
+/// queue has been replaced since.
+pub const SEEK_TIME_FIELD: &str = "seekTime";
 
 /// In `UPDATE_CONSUMER_OFFSET`: the offset comes from a consumer, not from an operator, so it may be outdated.
 pub const BY_CONSUMER_FIELD: &str = "byConsumer";

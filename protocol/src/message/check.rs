@@ -43,16 +43,19 @@ pub enum Verdict<'a> {
 
 /// What is wrong in a record with consistent lengths.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum Damage {
-    /// The body's checksum or the seal does not match. If `stored` equals `computed`, only the seal failed: the body is
-    /// intact, but any other field may be damaged.
-    #[error("{}", self.checksum_error_text(*.stored, *.computed))]
+    /// The body's checksum does not match.
+    #[error("the body's checksum is {computed}, the record says {stored}")]
     BodyCrc {
         /// The body checksum stored in the record.
         stored: i32,
         /// The checksum computed from the body.
         computed: i32,
     },
+    /// The body is intact, but the seal does not match, so no other field can be trusted.
+    #[error("the record's checksum does not match: its head, topic or properties are damaged")]
+    BrokenSeal,
     /// The topic is not UTF-8, or a host has an impossible port.
     #[error(transparent)]
     Field(MessageError),
@@ -63,33 +66,6 @@ pub enum Damage {
     /// caller must decide whether the record is damaged. See [`Soundness`].
     #[error("the properties text is not sound: {0:?}")]
     Properties(Soundness),
-}
-
-// A seal mismatch is encoded as `BodyCrc` with two equal numbers, because a new variant would break programs that match
-// this enum exhaustively.
-impl Damage {
-    fn broken_seal(record: &RecordRef<'_>) -> Self {
-        Self::BodyCrc {
-            stored: record.body_crc(),
-            computed: record.body_crc(),
-        }
-    }
-
-    /// Whether the body is intact but the seal does not match, so that no other field can be trusted.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_broken_seal(&self) -> bool {
-        matches!(self, Self::BodyCrc { stored, computed } if stored == computed)
-    }
-
-    fn checksum_error_text(&self, stored: i32, computed: i32) -> String {
-        if self.is_broken_seal() {
-            "the record's checksum does not match: its head, topic or properties are damaged"
-                .to_owned()
-        } else {
-            format!("the body's checksum is {computed}, the record says {stored}")
-        }
-    }
 }
 
 /// Checks the record at the start of `bytes`. The slice must extend to the end of the readable data, because a record
@@ -120,9 +96,7 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
         // a seal, topic and properties can only be checked for plausibility.
         VerifyBody::Crc => match ChecksumStatus::of(&record) {
             ChecksumStatus::Valid => None,
-            ChecksumStatus::Mismatch => {
-                body_damage(&record).or_else(|| Some(Damage::broken_seal(&record)))
-            }
+            ChecksumStatus::Mismatch => body_damage(&record).or(Some(Damage::BrokenSeal)),
             ChecksumStatus::Absent => body_damage(&record).or_else(|| text_damage(&record)),
         },
         // A topic or properties that look damaged are accepted if the seal is valid: the producer wrote them that way.
@@ -134,7 +108,7 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
         None => Verdict::Whole(record),
         Some(damage) => Verdict::Damaged {
             size,
-            record: (!damage.is_broken_seal()).then_some(record),
+            record: (damage != Damage::BrokenSeal).then_some(record),
             damage,
         },
     }

@@ -1,19 +1,36 @@
 //! The client side of TLS. Certificates are reloaded when their files change.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use rustls::ClientConfig;
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::ServerName;
+use rustls::{CertificateError, ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::files::{Reloadable, read_chain, read_key, read_roots};
-use super::verify::{AnyServer, ChainOnly};
+use super::verify::{AnyServer, SignedServer};
 use super::{ClientTls, TlsError, provider, required_path};
 use crate::stream::Stream;
+
+/// The CAs that the system trusts, or those of `SSL_CERT_FILE` and `SSL_CERT_DIR`. A container may have none.
+static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
+    let found = rustls_native_certs::load_native_certs();
+    for error in found.errors {
+        tracing::warn!(%error, "some of the system's CAs cannot be read");
+    }
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(found.certs);
+    Arc::new(roots)
+});
+
+#[derive(Debug, thiserror::Error)]
+#[error("the server is not trusted ({source}): {remedy}")]
+struct UntrustedServer {
+    source: rustls::Error,
+    remedy: &'static str,
+}
 
 pub(crate) struct Connector {
     settings: ClientTls,
@@ -46,8 +63,31 @@ impl Connector {
         let name = ServerName::try_from(host)
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         let config = self.config.get(|| build_config(&self.settings));
-        let stream = TlsConnector::from(config).connect(name, stream).await?;
+        let handshake = TlsConnector::from(config).connect(name, stream).await;
+        let stream = handshake.map_err(|error| self.with_remedy(error))?;
         Ok(Stream::Tls(Box::new(stream.into())))
+    }
+
+    fn with_remedy(&self, error: io::Error) -> io::Error {
+        use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
+        let Some(source @ rustls::Error::InvalidCertificate(fault)) =
+            error.get_ref().and_then(|cause| cause.downcast_ref())
+        else {
+            return error;
+        };
+        let remedy = match fault {
+            Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. } => {
+                "renew its certificate, or correct the clocks"
+            }
+            // rustls has no variant for a CA's certificate in the place of a server's, which `openssl req -x509` makes.
+            CertificateError::Other(_) => {
+                "give it a certificate for a server, not a CA's: `openssl req -x509` needs `-addext \
+                 basicConstraints=CA:FALSE`"
+            }
+            _ => self.settings.remedy,
+        };
+        let source = source.clone();
+        io::Error::new(error.kind(), UntrustedServer { source, remedy })
     }
 }
 
@@ -85,23 +125,14 @@ fn server_verifier(settings: &ClientTls) -> Result<Arc<dyn ServerCertVerifier>, 
     if let Some(warning) = settings.unchecked_authority() {
         tracing::warn!("{warning}");
     }
-    if settings.test_mode || !settings.auth_server {
-        return Ok(AnyServer::new());
-    }
-    let why_required =
-        "with tls.client.authServer=true certificates of servers are checked against it";
-    let path = required_path(
-        "tls.client.trustCertPath",
-        why_required,
-        &settings.trust_cert_path,
-    )?;
-    let roots = read_roots("tls.client.trustCertPath", path)?;
-    let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider())
-        .build()
-        .map_err(|error| TlsError::file("tls.client.trustCertPath", path, error))?;
-    Ok(if settings.verify_host {
-        verifier
-    } else {
-        ChainOnly::new(verifier)
+    Ok(match &settings.trust_cert_path {
+        _ if !settings.auth_server => AnyServer::new(),
+        Some(path) => {
+            let roots = read_roots("tls.client.trustCertPath", path)?;
+            SignedServer::new(roots, settings.verify_host)
+        }
+        None if settings.test_mode => AnyServer::new(),
+        // Public CAs sign for anyone, so only the name tells this server from others.
+        None => SignedServer::new(SYSTEM_ROOTS.clone(), true),
     })
 }

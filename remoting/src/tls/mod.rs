@@ -104,12 +104,13 @@ impl Default for ServerTls {
     }
 }
 
-/// TLS settings of a client. As in RocketMQ, TLS is off by default.
+/// TLS settings of a client. TLS is off by default. With it, a server needs a certificate of a CA in `trust_cert_path`,
+/// or else of one that the system trusts.
 #[derive(Clone)]
 pub struct ClientTls {
     /// `tls.enable`
     pub enable: bool,
-    /// `tls.test.mode.enable`: trust any server and ignore all settings below.
+    /// `tls.test.mode.enable`: show no certificate, and trust any server unless `trust_cert_path` is set.
     pub test_mode: bool,
     /// `tls.client.keyPath`: private key, PEM.
     pub key_path: Option<PathBuf>,
@@ -119,11 +120,14 @@ pub struct ClientTls {
     pub cert_path: Option<PathBuf>,
     /// `tls.client.authServer`: whether to verify the server's certificate. If not, any certificate is accepted.
     pub auth_server: bool,
-    /// `tls.client.trustCertPath`: the authorities that may sign certificates of servers, PEM.
+    /// `tls.client.trustCertPath`: the authorities that may sign certificates of servers, PEM. They replace the system's.
     pub trust_cert_path: Option<PathBuf>,
-    /// Whether the certificate must name the host of the connection. Java clients do not check this, and certificates
-    /// made for RocketMQ seldom name the host.
+    /// Whether a certificate of `trust_cert_path` must name the host of the connection. Java clients do not check this,
+    /// and certificates made for RocketMQ seldom name the host. A certificate of the system's CAs always must.
     pub verify_host: bool,
+    /// How the user of this program gives a CA, for the error about an untrusted server.
+    #[doc(hidden)]
+    pub remedy: &'static str,
 }
 
 impl fmt::Debug for ClientTls {
@@ -137,7 +141,7 @@ impl fmt::Debug for ClientTls {
             .field("auth_server", &self.auth_server)
             .field("trust_cert_path", &self.trust_cert_path)
             .field("verify_host", &self.verify_host)
-            .finish()
+            .finish_non_exhaustive()
     }
 }
 
@@ -149,13 +153,14 @@ impl Default for ClientTls {
     fn default() -> Self {
         Self {
             enable: false,
-            test_mode: true,
+            test_mode: false,
             key_path: None,
             key_password: None,
             cert_path: None,
-            auth_server: false,
+            auth_server: true,
             trust_cert_path: None,
             verify_host: false,
+            remedy: "give its CA to `ClientBuilder::tls_ca`",
         }
     }
 }
@@ -177,7 +182,8 @@ impl ServerTls {
     }
 
     /// Reads the `tls.*` keys; `value` looks up a key. Invalid values are treated as in RocketMQ: an unknown mode is
-    /// permissive, an unknown client authentication is none, and anything but `true` is false.
+    /// permissive, an unknown client authentication is none, and anything but `true` is false. Test mode is the default
+    /// unless there is a certificate.
     pub fn from_keys(value: impl Fn(&str) -> Option<String>) -> Self {
         let path = |key| non_empty(&value, key).map(PathBuf::from);
         Self {
@@ -186,7 +192,11 @@ impl ServerTls {
                 Some("enforcing") => TlsMode::Enforcing,
                 _ => TlsMode::Permissive,
             },
-            test_mode: flag_or(&value, "tls.test.mode.enable", true),
+            test_mode: flag_or(
+                &value,
+                "tls.test.mode.enable",
+                path("tls.server.certPath").is_none(),
+            ),
             client_auth: match value("tls.server.need.client.auth").as_deref() {
                 Some("optional") => ClientAuth::Optional,
                 Some("require") => ClientAuth::Require,
@@ -206,7 +216,13 @@ impl ClientTls {
     /// authorities default to those of the `tls.server` keys.
     #[doc(hidden)]
     pub fn of_server(value: impl Fn(&str) -> Option<String>) -> Self {
-        let (server, mut client) = (ServerTls::from_keys(&value), Self::from_keys(&value));
+        let server = ServerTls::from_keys(&value);
+        let mut client = Self::from_keys(|key| match key {
+            "tls.client.trustCertPath" => {
+                non_empty(&value, key).or_else(|| value("tls.server.trustCertPath"))
+            }
+            _ => value(key),
+        });
         if client.cert_path.is_none() && !server.test_mode {
             (client.cert_path, client.key_path, client.key_password) =
                 (server.cert_path, server.key_path, server.key_password);
@@ -214,8 +230,8 @@ impl ClientTls {
         Self {
             // A server that accepts only TLS also uses TLS for its own connections.
             enable: client.enable || server.mode == TlsMode::Enforcing,
+            // A server shows its `tls.client` certificate in test mode too.
             test_mode: false,
-            trust_cert_path: client.trust_cert_path.or(server.trust_cert_path),
             ..client
         }
     }
@@ -231,40 +247,31 @@ impl ClientTls {
     /// A warning if these settings name a certificate authority, yet accept the certificate of any server.
     #[doc(hidden)]
     pub fn unchecked_authority(&self) -> Option<&'static str> {
-        if !self.enable || self.trust_cert_path.is_none() {
-            None
-        } else if self.test_mode {
-            Some(
-                "a trustCertPath names a CA, but test mode accepts any server: set tls.test.mode.enable=false and \
-                 tls.client.authServer=true",
-            )
-        } else if !self.auth_server {
-            Some(
-                "a trustCertPath names a CA, but the certificates of servers are not checked against it: set \
-                 tls.client.authServer=true",
-            )
-        } else {
-            None
-        }
+        (self.enable && self.trust_cert_path.is_some() && !self.auth_server).then_some(
+            "a trustCertPath names a CA, but tls.client.authServer=false accepts any server: remove that key",
+        )
     }
 
-    /// Reads the `tls.*` keys; `value` looks up a key. If `tls.client.trustCertPath` is set, `tls.client.authServer`
-    /// defaults to true.
+    /// Reads the `tls.*` keys; `value` looks up a key. Servers are verified unless `tls.client.authServer` is `false`.
+    /// That is its default only with `tls.test.mode.enable=true` and no CA.
     pub fn from_keys(value: impl Fn(&str) -> Option<String>) -> Self {
         let path = |key| non_empty(&value, key).map(PathBuf::from);
+        let trust_cert_path = path("tls.client.trustCertPath");
+        let test_mode = flag_or(&value, "tls.test.mode.enable", false);
+        let auth_server = match non_empty(&value, "tls.client.authServer") {
+            Some(word) => !word.eq_ignore_ascii_case("false"),
+            None => trust_cert_path.is_some() || !test_mode,
+        };
         Self {
             enable: flag_or(&value, "tls.enable", false),
-            test_mode: flag_or(&value, "tls.test.mode.enable", true),
+            test_mode: test_mode && !auth_server,
             key_path: path("tls.client.keyPath"),
             key_password: non_empty(&value, "tls.client.keyPassword"),
             cert_path: path("tls.client.certPath"),
-            auth_server: flag_or(
-                &value,
-                "tls.client.authServer",
-                path("tls.client.trustCertPath").is_some(),
-            ),
-            trust_cert_path: path("tls.client.trustCertPath"),
+            auth_server,
+            trust_cert_path,
             verify_host: false,
+            remedy: "set tls.client.trustCertPath to its CA, or accept any server with tls.client.authServer=false",
         }
     }
 }
@@ -274,7 +281,7 @@ fn non_empty(value: &impl Fn(&str) -> Option<String>, key: &str) -> Option<Strin
 }
 
 fn flag_or(value: &impl Fn(&str) -> Option<String>, key: &str, default: bool) -> bool {
-    value(key).map_or(default, |word| word.eq_ignore_ascii_case("true"))
+    non_empty(value, key).map_or(default, |word| word.eq_ignore_ascii_case("true"))
 }
 
 /// An error in the TLS settings.
@@ -372,6 +379,28 @@ mod tests {
         ] {
             assert!(output.contains("/key.pem"), "{output}");
             assert!(!output.contains("sesame"), "{output}");
+        }
+    }
+
+    #[test]
+    fn only_a_key_that_says_so_turns_the_check_of_servers_off() {
+        for (keys, is_checked) in [
+            ("", true),
+            ("client.authServer=", true),
+            ("client.authServer=yes", true),
+            ("client.authServer=false", false),
+            ("client.authServer=false client.trustCertPath=ca", false),
+            ("test.mode.enable=true", false),
+            ("test.mode.enable=true client.authServer=true", true),
+            ("test.mode.enable=true client.trustCertPath=ca", true),
+            ("test.mode.enable=true server.trustCertPath=ca", true),
+        ] {
+            let tls = ClientTls::of_server(|key| {
+                let mut pairs = keys.split(' ').filter_map(|pair| pair.split_once('='));
+                let (_, value) = pairs.find(|(name, _)| key == format!("tls.{name}"))?;
+                Some(value.to_owned())
+            });
+            assert_eq!(tls.auth_server, is_checked, "{keys}");
         }
     }
 

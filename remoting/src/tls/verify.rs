@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
 #[derive(Debug)]
 pub(super) struct AnyServer {
@@ -21,11 +22,12 @@ pub(super) struct AnyClient {
     required: bool,
 }
 
-/// Accepts a server whose chain is trusted, whatever names are in its certificate.
+/// Accepts a server whose chain leads to one of `roots`, which may be empty.
 #[derive(Debug)]
-pub(super) struct ChainOnly {
+pub(super) struct SignedServer {
     provider: Arc<CryptoProvider>,
-    verifier: Arc<WebPkiServerVerifier>,
+    roots: Arc<RootCertStore>,
+    verifies_host: bool,
 }
 
 impl AnyServer {
@@ -45,11 +47,12 @@ impl AnyClient {
     }
 }
 
-impl ChainOnly {
-    pub(super) fn new(verifier: Arc<WebPkiServerVerifier>) -> Arc<Self> {
+impl SignedServer {
+    pub(super) fn new(roots: Arc<RootCertStore>, verifies_host: bool) -> Arc<Self> {
         Arc::new(Self {
             provider: super::provider(),
-            verifier,
+            roots,
+            verifies_host,
         })
     }
 }
@@ -120,29 +123,27 @@ impl ClientCertVerifier for AnyClient {
     signatures!();
 }
 
-impl ServerCertVerifier for ChainOnly {
+impl ServerCertVerifier for SignedServer {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
+        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        // The verifier checks the chain before the name, so a name error implies that the chain is trusted.
-        let verifier = &self.verifier;
-        match verifier.verify_server_cert(
-            end_entity,
+        let certificate = ParsedCertificate::try_from(end_entity)?;
+        verify_server_cert_signed_by_trust_anchor(
+            &certificate,
+            &self.roots,
             intermediates,
-            server_name,
-            ocsp_response,
             now,
-        ) {
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
-            verdict => verdict,
+            self.provider.signature_verification_algorithms.all,
+        )?;
+        if self.verifies_host {
+            verify_server_name(&certificate, server_name)?;
         }
+        Ok(ServerCertVerified::assertion())
     }
 
     signatures!();

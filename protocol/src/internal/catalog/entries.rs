@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
-use std::sync::Arc;
 
-use crate::body::{Attributes, FullGroup, SubscriptionGroupConfig, TopicConfig, wire_enum};
+use crate::body::{Attributes, SubscriptionGroupConfig, TopicConfig, wire_enum};
 use crate::json::{self, BodyError, Flavour, FromValue, ToJson, Value, Writer};
 
 use super::setting::{RawFields, setting};
@@ -292,9 +291,10 @@ impl GroupEntry {
     ///
     /// # Errors
     /// A field has the wrong type.
-    pub fn settings(&self, name: &str) -> Result<FullGroup, BodyError> {
-        let mut group = FullGroup::from_json(&json::encode(&self.other, Flavour::Standard))?;
-        name.clone_into(&mut Arc::make_mut(&mut group.base).group_name);
+    pub fn settings(&self, name: &str) -> Result<SubscriptionGroupConfig, BodyError> {
+        let mut group =
+            SubscriptionGroupConfig::from_json(&json::encode(&self.other, Flavour::Standard))?;
+        name.clone_into(&mut group.group_name);
         Ok(group)
     }
 
@@ -308,7 +308,7 @@ impl GroupEntry {
     }
 
     /// Replaces the settings that this release knows.
-    pub fn set_settings(&mut self, group: &FullGroup) {
+    pub fn set_settings(&mut self, group: &SubscriptionGroupConfig) {
         let defaults = RawFields::of(&SubscriptionGroupConfig::new(&group.group_name));
         let mut fields = RawFields::of(group);
         fields
@@ -350,10 +350,10 @@ mod tests {
     fn a_group_has_only_what_differs_from_the_defaults_and_keeps_unknown_fields() {
         let value = r#"{"consumeMessageOrderly":true,"later":1,"modes":{"A":"pull","B":0}}"#;
         let mut entry = GroupEntry::decode(&Opaque(value.into())).unwrap();
-        let group = FullGroup::from(SubscriptionGroupConfig {
+        let group = SubscriptionGroupConfig {
             retry_max_times: 3,
             ..SubscriptionGroupConfig::new("billing")
-        });
+        };
         entry.set_settings(&group);
         assert_eq!(
             entry.encode().0,

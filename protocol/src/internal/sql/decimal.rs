@@ -1,4 +1,4 @@
-//! Decimal numbers for SQL filters on JSON bodies. They are compared digit by digit, so that none is rounded.
+//! Decimal numbers of SQL expressions. They are compared digit by digit, so that none is rounded.
 
 use std::cmp::Ordering;
 

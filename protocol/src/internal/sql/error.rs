@@ -27,7 +27,7 @@ pub enum SelectorError {
         /// Byte offset of its start.
         at: usize,
     },
-    /// A number that RocketMQ's Java parser also refuses: one that is too large, or a float that is zero, even `0.0`.
+    /// A number with too many digits, or too large an exponent.
     #[error("number {text} at byte {at} is out of range")]
     Number {
         text: String,

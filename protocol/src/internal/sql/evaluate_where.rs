@@ -113,8 +113,7 @@ impl Evaluation<'_, '_> {
             | Expression::Elements { .. }
             | Expression::Call(..)
             | Expression::Negate(_)
-            | Expression::AsBool(_)
-            | Expression::In { .. } => None,
+            | Expression::AsBool(_) => None,
         }
     }
 

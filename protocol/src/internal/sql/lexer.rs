@@ -2,14 +2,13 @@
 
 use super::decimal::Decimal;
 use super::error::SelectorError;
-use super::number;
 use super::paths::Step;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
-    /// A selector, exactly as in RocketMQ. Numbers are Java's `int`, `long` and `double`.
+    /// A selector, with RocketMQ's syntax.
     Subscription,
-    /// A where expression. Numbers are exact decimals.
+    /// A where expression.
     Where,
 }
 
@@ -17,9 +16,6 @@ pub(super) enum Dialect {
 pub(super) enum Token {
     Name(String),
     Text(String),
-    Int(i32),
-    Long(i64),
-    Double(f64),
     Decimal(Box<str>),
     Path(Vec<Step>),
     Keyword(Keyword),
@@ -71,6 +67,29 @@ const FOREIGN_SPELLINGS: [(&str, &str); 8] = [
     ("[", "a list in parentheses, or a path that begins with $."),
 ];
 
+/// Where the next token stands in its comparison. A name in double quotes is allowed only on the left. On the right it is
+/// most likely meant as a text, and would silently match no message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Left,
+    Right,
+    /// On the right, and before the AND that belongs to BETWEEN.
+    LowerBound,
+}
+
+impl Side {
+    fn after(self, token: &Token) -> Self {
+        match (self, token) {
+            (Self::LowerBound, Token::Keyword(Keyword::And)) => Self::Right,
+            (Self::LowerBound, _) | (_, Token::Keyword(Keyword::Between)) => Self::LowerBound,
+            (_, Token::Keyword(Keyword::And | Keyword::Or)) => Self::Left,
+            // These may precede an operand: NOT, a function's name, and a parenthesis.
+            (_, Token::Keyword(Keyword::Not) | Token::Name(_) | Token::Symbol("(")) => self,
+            _ => Self::Right,
+        }
+    }
+}
+
 pub(super) struct Lexer<'t> {
     pub(super) text: &'t str,
     pub(super) dialect: Dialect,
@@ -78,6 +97,7 @@ pub(super) struct Lexer<'t> {
     /// backslash literally, and the caller may refuse the expression.
     pub(super) escaped_name_at: Option<usize>,
     at: usize,
+    side: Side,
 }
 
 impl<'t> Lexer<'t> {
@@ -87,6 +107,7 @@ impl<'t> Lexer<'t> {
             dialect,
             escaped_name_at: None,
             at: 0,
+            side: Side::Left,
         }
     }
 
@@ -96,12 +117,21 @@ impl<'t> Lexer<'t> {
 
     /// The next token and the byte offset where it begins.
     pub(super) fn next(&mut self) -> Result<(Token, usize), SelectorError> {
+        let (token, at) = self.read_token()?;
+        self.side = self.side.after(&token);
+        Ok((token, at))
+    }
+
+    fn read_token(&mut self) -> Result<(Token, usize), SelectorError> {
         self.skip_blanks_and_comments()?;
         let rest = self.rest();
         let at = self.at;
         let Some(first) = rest.chars().next() else {
             return Ok((Token::End, at));
         };
+        if first == '"' && self.side == Side::Left {
+            return Ok((Token::Name(self.quoted(first)?), at));
+        }
         if self.dialect == Dialect::Where {
             self.refuse_foreign_spelling()?;
         }
@@ -323,10 +353,6 @@ fn number_token(rest: &str, at: usize, dialect: Dialect) -> Result<(Token, usize
     let end_of_digits =
         |from: usize| from + rest[from..].bytes().take_while(u8::is_ascii_digit).count();
     let byte = |i: usize| rest.as_bytes().get(i).copied();
-    let out_of_range = |length: usize| SelectorError::Number {
-        text: rest[..length].to_owned(),
-        at,
-    };
 
     let integer_end = end_of_digits(0);
     let has_point = byte(integer_end) == Some(b'.');
@@ -350,26 +376,16 @@ fn number_token(rest: &str, at: usize, dialect: Dialect) -> Result<(Token, usize
             mantissa_end
         };
     }
-    if dialect == Dialect::Where {
-        Decimal::parse(&rest[..end]).ok_or_else(|| out_of_range(end))?;
-        return Ok((Token::Decimal(rest[..end].into()), end));
+    let is_java_integer = dialect == Dialect::Subscription && end == integer_end;
+    // Java reads a leading zero as octal, so such an integer ends there: `012` gives the tokens `0` and `12`.
+    if is_java_integer && byte(0) == Some(b'0') {
+        end = 1;
     }
-    if has_point || end > mantissa_end {
-        // Like RocketMQ, refuse a floating-point literal whose value is infinite or zero, even `0.0`.
-        let value = number::parse_double(&rest[..end]).filter(|v| v.is_finite() && *v > 0.0);
-        return value
-            .map(|v| (Token::Double(v), end))
-            .ok_or_else(|| out_of_range(end));
-    }
-
-    // An integer that starts with 0 ends there: `012` gives the tokens `0` and `12`.
-    let length = if byte(0) == Some(b'0') {
-        1
-    } else {
-        integer_end
-    };
-    let value = number::parse_long(&rest[..length]).ok_or_else(|| out_of_range(length))?;
-    let suffix_length = usize::from(matches!(byte(length), Some(b'l' | b'L')));
-    let token = i32::try_from(value).map_or(Token::Long(value), Token::Int);
-    Ok((token, length + suffix_length))
+    let text = &rest[..end];
+    Decimal::parse(text).ok_or_else(|| SelectorError::Number {
+        text: text.to_owned(),
+        at,
+    })?;
+    let suffix_length = usize::from(is_java_integer && matches!(byte(end), Some(b'l' | b'L')));
+    Ok((Token::Decimal(text.into()), end + suffix_length))
 }

@@ -1,7 +1,5 @@
 //! SQL's three-valued AND and OR.
 
-use std::convert::Infallible;
-
 /// As `short_circuit_on`: an AND stops at the first false operand.
 pub(super) const AND: bool = false;
 /// As `short_circuit_on`: an OR stops at the first true operand.
@@ -9,31 +7,19 @@ pub(super) const OR: bool = true;
 
 /// Combines `operands` with [`AND`] or [`OR`].
 ///
-/// Evaluation stops at the first error, or at the first operand equal to `short_circuit_on`, which is then the result.
-/// Otherwise the result is unknown (`None`) if any operand is unknown.
-pub(super) fn try_chain<E>(
-    operands: impl IntoIterator<Item = Result<Option<bool>, E>>,
-    short_circuit_on: bool,
-) -> Result<Option<bool>, E> {
-    let mut result = Some(!short_circuit_on);
-    for operand in operands {
-        match operand? {
-            Some(value) if value == short_circuit_on => return Ok(Some(short_circuit_on)),
-            Some(_) => {}
-            None => result = None,
-        }
-    }
-    Ok(result)
-}
-
-/// [`try_chain`] for operands that cannot fail.
+/// Evaluation stops at the first operand equal to `short_circuit_on`, which is then the result. Otherwise the result is
+/// unknown (`None`) if any operand is unknown.
 pub(super) fn chain(
     operands: impl IntoIterator<Item = Option<bool>>,
     short_circuit_on: bool,
 ) -> Option<bool> {
-    let Ok(result) = try_chain(
-        operands.into_iter().map(Ok::<_, Infallible>),
-        short_circuit_on,
-    );
+    let mut result = Some(!short_circuit_on);
+    for operand in operands {
+        match operand {
+            Some(value) if value == short_circuit_on => return Some(short_circuit_on),
+            Some(_) => {}
+            None => result = None,
+        }
+    }
     result
 }

@@ -33,7 +33,7 @@ impl Type {
         Some(match value {
             Value::Null => return None,
             Value::Bool(_) => Self::Boolean,
-            Value::Int(_) | Value::Long(_) | Value::Double(_) | Value::Decimal(_) => Self::Number,
+            Value::Long(_) | Value::Decimal(_) => Self::Number,
             Value::Text(text) | Value::Property(text) => {
                 Decimal::cast(text).map_or(Self::Text, |_| Self::NumericText)
             }

@@ -1,6 +1,6 @@
-//! SQL92 expressions that filter messages, in two dialects with one parser. A [`Selector`] behaves as in RocketMQ's
-//! broker (`SelectorParser` of RocketMQ 4.9.8). A [`WhereExpression`] can also test a JSON body, and compares numbers
-//! without rounding.
+//! SQL92 expressions that filter messages, in two dialects with one parser. A [`Selector`] has the syntax of RocketMQ's
+//! broker (`SelectorParser` of RocketMQ 4.9.8). A [`WhereExpression`] can also test a JSON body. Both compare numbers by
+//! their value, without rounding.
 //!
 //! The logic is three-valued, and `None` is SQL's unknown.
 
@@ -17,7 +17,6 @@ mod lexer;
 mod like;
 mod logic;
 mod mismatch;
-mod number;
 mod parser;
 mod paths;
 mod report;
@@ -27,7 +26,6 @@ mod where_expression;
 pub use body::{MAX_BODY_DEPTH, UnreadableBody};
 pub use counter::MismatchCounter;
 pub use error::{MAX_DEPTH, MAX_LENGTH, SelectorError};
-pub use evaluate::EvaluationError;
 pub use report::{MismatchCount, MismatchReport};
 pub use where_expression::{DEFAULT_MAX_BODY, MAX_WHERE_LENGTH, WhereExpression};
 
@@ -67,16 +65,13 @@ impl Selector {
     }
 
     /// Evaluates the selector for one message. `lookup` is asked for a property each time the selector names it.
-    pub fn evaluate<'p>(
-        &self,
-        lookup: impl Fn(&str) -> Option<&'p str>,
-    ) -> Result<Option<bool>, EvaluationError> {
+    pub fn evaluate<'p>(&self, lookup: impl Fn(&str) -> Option<&'p str>) -> Option<bool> {
         evaluate::evaluate(&self.root, &lookup)
     }
 
-    /// Whether a message with these properties is delivered. An unknown result or an error counts as no match.
+    /// Whether a message with these properties is delivered. An unknown result counts as no match.
     pub fn matches<'p>(&self, lookup: impl Fn(&str) -> Option<&'p str>) -> bool {
-        self.evaluate(lookup) == Ok(Some(true))
+        self.evaluate(lookup) == Some(true)
     }
 
     /// As [`Selector::matches`], for a message's encoded properties. Searches only for those that the selector needs.

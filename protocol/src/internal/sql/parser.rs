@@ -1,5 +1,5 @@
 //! A recursive-descent parser for SQL message filters, with the grammar and compile-time checks of `SelectorParser` in
-//! RocketMQ 4.9.8, plus CONTAINS, STARTSWITH and ENDSWITH from 5.x.
+//! RocketMQ 4.9.8, plus CONTAINS, STARTSWITH and ENDSWITH from 5.x, and numbers in the list of IN.
 //!
 //! A chain of ANDs or ORs becomes one flat node, so that a long expression does not nest.
 //!
@@ -30,10 +30,7 @@ pub(super) enum Constant {
     Null,
     Bool(bool),
     Text(String),
-    Int(i32),
-    Long(i64),
-    Double(f64),
-    /// A number of a where expression, as a text that [`Decimal`] can read.
+    /// A number, as a text that [`Decimal`] can read.
     Decimal(Box<str>),
 }
 
@@ -44,9 +41,6 @@ impl Constant {
             Self::Null => Value::Null,
             Self::Bool(value) => Value::Bool(*value),
             Self::Text(text) => Value::Text(text),
-            Self::Int(n) => Value::Int(*n),
-            Self::Long(n) => Value::Long(*n),
-            Self::Double(n) => Value::Double(*n),
             Self::Decimal(n) => Decimal::parse(n).map_or(Value::Null, Value::Decimal),
         }
     }
@@ -116,9 +110,10 @@ pub(super) enum Expression {
     IsNull(Box<Expression>),
     IsNotNull(Box<Expression>),
     Compare(CompareOp, Box<Expression>, Box<Expression>),
-    In {
-        property: String,
-        values: Vec<String>,
+    /// IN. In a subscription, the operand is a property, and the values are texts or numbers.
+    OneOf {
+        operand: Box<Expression>,
+        values: Vec<Expression>,
         negated: bool,
     },
     Search {
@@ -140,12 +135,6 @@ pub(super) enum Expression {
     },
     /// The argument is a path or a property.
     Call(Function, Box<Expression>),
-    /// IN, with values of any type.
-    OneOf {
-        operand: Box<Expression>,
-        values: Vec<Expression>,
-        negated: bool,
-    },
     /// BETWEEN for an operand with `[*]`, where the same element must meet both bounds.
     AnyBetween {
         operand: Box<Expression>,
@@ -167,8 +156,7 @@ impl Expression {
             | Self::Field(_)
             | Self::Elements { .. }
             | Self::Property(_)
-            | Self::AsBool(_)
-            | Self::In { .. } => return,
+            | Self::AsBool(_) => return,
             Self::Negate(inner)
             | Self::Not(inner)
             | Self::Call(_, inner)
@@ -215,7 +203,7 @@ impl Expression {
         )
     }
 
-    /// Whether the value is statically known to be a number, in a where expression.
+    /// Whether the value is statically known to be a number.
     fn is_number(&self) -> bool {
         matches!(
             self,
@@ -260,13 +248,7 @@ impl Node {
                 | Expression::Elements { .. }
                 | Expression::Call(..)
                 | Expression::Negate(_)
-                | Expression::Constant(
-                    Constant::Text(_)
-                        | Constant::Int(_)
-                        | Constant::Long(_)
-                        | Constant::Double(_)
-                        | Constant::Decimal(_)
-                )
+                | Expression::Constant(Constant::Text(_) | Constant::Decimal(_))
         )
     }
 }
@@ -283,10 +265,7 @@ impl Tree {
     pub(super) fn property_names(&self) -> Vec<Box<str>> {
         let mut names = Vec::new();
         self.root.visit(&mut |part| {
-            if let Expression::Property(name)
-            | Expression::AsBool(name)
-            | Expression::In { property: name, .. } = part
-            {
+            if let Expression::Property(name) | Expression::AsBool(name) = part {
                 names.push(name.as_str().into());
             }
         });
@@ -441,9 +420,6 @@ impl Parser<'_> {
             Token::Text(text) => format!("'{text}'"),
             Token::Symbol(symbol) => (*symbol).to_owned(),
             Token::Keyword(keyword) => format!("{keyword:?}").to_uppercase(),
-            Token::Int(n) => n.to_string(),
-            Token::Long(n) => n.to_string(),
-            Token::Double(n) => n.to_string(),
             Token::Decimal(n) => n.to_string(),
             Token::Path(_) => "a path".to_owned(),
         };
@@ -707,26 +683,32 @@ impl Parser<'_> {
         if self.lexer.dialect == Dialect::Where {
             return self.parse_in_list(left, negated);
         }
-        let mut values = Vec::new();
-        loop {
-            let Token::Text(value) = &self.token else {
-                return Err(self.unexpected("a text in quotes in the list of IN"));
-            };
-            values.push(value.clone());
-            self.advance()?;
-            if !self.take(&Token::Symbol(","))? {
-                break;
-            }
+        let mut values = vec![self.listed_constant()?];
+        while self.take(&Token::Symbol(","))? {
+            values.push(self.listed_constant()?);
         }
         self.expect(Token::Symbol(")"), ") behind the list of IN")?;
-        match left.expression {
-            Expression::Property(property) => Ok(Node::leaf(Expression::In {
-                property,
-                values,
-                negated,
-            })),
-            _ => Err(self.semantic_error("IN needs a property name on its left")),
+        if !left.expression.is_reference() {
+            return Err(self.semantic_error("IN needs a property name on its left"));
         }
+        Ok(Node::leaf(Expression::OneOf {
+            operand: Box::new(left.expression),
+            values,
+            negated,
+        }))
+    }
+
+    /// A value in a subscription's list of IN.
+    fn listed_constant(&mut self) -> Result<Expression, SelectorError> {
+        let is_negative = self.take(&Token::Symbol("-"))?;
+        let constant = match &self.token {
+            Token::Text(text) if !is_negative => Constant::Text(text.clone()),
+            Token::Decimal(digits) if is_negative => Constant::Decimal(format!("-{digits}").into()),
+            Token::Decimal(digits) => Constant::Decimal(digits.clone()),
+            _ => return Err(self.unexpected("a text in quotes or a number in the list of IN")),
+        };
+        self.advance()?;
+        Ok(Expression::Constant(constant))
     }
 
     fn search_operator(&self) -> Option<SearchKind> {
@@ -821,9 +803,6 @@ impl Parser<'_> {
     fn primary(&mut self) -> Parsed {
         let constant = match &self.token {
             Token::Text(text) => Constant::Text(text.clone()),
-            Token::Int(n) => Constant::Int(*n),
-            Token::Long(n) => Constant::Long(*n),
-            Token::Double(n) => Constant::Double(*n),
             Token::Decimal(n) => Constant::Decimal(n.clone()),
             Token::Keyword(Keyword::True) => Constant::Bool(true),
             Token::Keyword(Keyword::False) => Constant::Bool(false),
@@ -862,20 +841,10 @@ impl Parser<'_> {
 
 /// Whether `left` is greater than `right`. `None` if the two cannot be compared.
 fn is_above(left: &Constant, right: &Constant, dialect: Dialect) -> Option<bool> {
-    Some(match (left, right) {
-        (Constant::Text(left), Constant::Text(right)) if dialect == Dialect::Where => left > right,
-        (Constant::Decimal(left), Constant::Decimal(right)) => Decimal::parse(left)?
-            .compare(Decimal::parse(right)?)
-            .is_gt(),
-        _ => as_double(left)? > as_double(right)?,
-    })
-}
-
-fn as_double(constant: &Constant) -> Option<f64> {
-    match constant {
-        Constant::Int(n) => Some(f64::from(*n)),
-        Constant::Long(n) => Some(*n as f64),
-        Constant::Double(n) => Some(*n),
-        _ => None,
+    match (left, right) {
+        (Constant::Text(left), Constant::Text(right)) if dialect == Dialect::Where => {
+            Some(left > right)
+        }
+        _ => Some(left.value().number_order(right.value())?.is_gt()),
     }
 }

@@ -9,25 +9,25 @@ pub(super) enum Value<'v> {
     Null,
     Bool(bool),
     Text(&'v str),
-    /// In a where expression, only `LENGTH` produces a `Long`.
-    Long(i64),
-    // `Int` and `Double` occur only in subscriptions, which use Java's number types.
-    Int(i32),
-    Double(f64),
-    // The remaining variants occur only in where expressions.
     Decimal(Decimal<'v>),
     /// A message property. Its text is converted to the type that it is compared with.
     Property(&'v str),
+    // The remaining variants occur only in where expressions.
+    /// The result of `LENGTH`.
+    Long(i64),
     /// The valid JSON text of an array.
     Array(&'v str),
     /// The valid JSON text of an object.
     Object(&'v str),
 }
 
-/// The comparisons of where expressions. They return `None` for NULL, and for types that cannot be compared.
+/// The comparisons return `None` for NULL, and for types that cannot be compared.
 impl<'v> Value<'v> {
     pub(super) fn equals(self, other: Self) -> Option<bool> {
         match (self, other) {
+            (Self::Property(left), Self::Property(right)) => {
+                Some(left == right || self.number_order(other) == Some(Ordering::Equal))
+            }
             (
                 Self::Text(left) | Self::Property(left),
                 Self::Text(right) | Self::Property(right),
@@ -70,7 +70,7 @@ impl<'v> Value<'v> {
     pub(super) fn decimal(self) -> Option<Decimal<'v>> {
         match self {
             Self::Decimal(number) => Some(number),
-            Self::Property(text) => Decimal::parse(text),
+            Self::Property(text) => Decimal::cast(text),
             _ => None,
         }
     }
