@@ -1,5 +1,5 @@
 # Accounts of a closed cluster: brokers, name servers and filter servers read this file when aclEnable=true
-# (key aclFile). Changes take effect by themselves. Change both secrets before use: they are here for trying out only.
+# (key aclFile). Changes take effect by themselves. Servers refuse this file until you have changed both secrets.
 
 # Addresses that need no account.
 globalWhiteRemoteAddresses: []

@@ -127,10 +127,9 @@ fn standalone_master(
         progress: &mut |_| {},
     };
     // This broker listens on no ports.
-    let (identity, local_identity) = Handle::current().block_on(identity(&settings, 0, 0))?;
+    let identity = Handle::current().block_on(identity(&settings, 0, 0))?;
     let parts = Parts {
         identity,
-        local_identity,
         clock: environment.clock.clone(),
         timings: environment.timings,
         started_ms: environment.clock.now_ms(),

@@ -16,9 +16,9 @@ use tokio_util::task::TaskTracker;
 
 use crate::archive_reads::ArchiveReads;
 use crate::archiver::Archiver;
-use crate::base::{Identity, LocalIdentity, PeerPermits, Peers, SHORT_LEASE, Timings, account_of};
+use crate::base::{Identity, PeerPermits, Peers, SHORT_LEASE, Timings, account_of};
 use crate::catalog::{Catalog, KeyOverlay};
-use crate::clients::{ClientRegistry, FilterServerRegistry, PendingRequests};
+use crate::clients::{ClientRegistry, FilterServerRegistry, PendingRequests, mixed_filters_file};
 use crate::config::{BrokerConfig, WhenAlone};
 use crate::consume::Locking;
 use crate::consume::filters::{FilterRunner, Filters};
@@ -37,7 +37,7 @@ use crate::quota::Quotas;
 use crate::registration::Registrar;
 use crate::requests::outgoing::{ConnectedFilterServers, ConnectedProducers, RemotePeers};
 use crate::retention::Retention;
-use crate::services::{Broker, CopiesWaiting};
+use crate::services::Broker;
 use crate::state::Tables;
 use crate::statistics::Stats;
 use crate::transaction::{Asker, Producers, Transactions};
@@ -47,7 +47,6 @@ use crate::waiting::Waiting;
 pub(crate) struct Parts {
     pub(crate) config: Config<BrokerConfig>,
     pub(crate) identity: Identity,
-    pub(crate) local_identity: LocalIdentity,
     pub(crate) clock: Clock,
     pub(crate) timings: Timings,
     pub(crate) started_ms: i64,
@@ -82,7 +81,6 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
     let Parts {
         config,
         identity,
-        local_identity,
         clock,
         timings,
         started_ms,
@@ -103,7 +101,6 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
     );
     let config_snapshot = config.to_arc();
     let identity = Arc::new(identity);
-    let local_identity = Arc::new(local_identity);
     let account = account_of(&config_snapshot);
     let stopping = CancellationToken::new();
     let start_again = CancellationToken::new();
@@ -160,6 +157,8 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
     let forwarding = Arc::new(Forwarding::default());
     let registration = Arc::new(Registration::default());
     let clients = Arc::new(ClientRegistry::default());
+    let mixed_filters = mixed_filters_file(&config_snapshot.store.store_path_root_dir);
+    clients.load_mixed_filters(&mixed_filters, clock.now_ms());
     let filter_servers = Arc::new(FilterServerRegistry::default());
     let asker = Arc::new(Asker::default());
     let held = Arc::new(HeldPulls::default());
@@ -208,7 +207,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
     let transactions = service!(Transactions {
         uses [config, identity, clock, store, log, offsets, delay_levels, stats, metadata, waiting,
             stopping],
-        starts_empty [unasked],
+        starts_empty [stuck],
         started_ms,
         producers,
         repeats: dedup.clone(),
@@ -266,7 +265,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
         users: ReplicatedUsers::open(access.as_ref(), &log, &config_snapshot),
     });
     let registrar = service!(Registrar {
-        uses [config, identity, local_identity, clock, log, topics, filter_servers, registration, role, master,
+        uses [config, identity, clock, log, topics, filter_servers, registration, role, master,
             peers, client, settings_changed, stopping, tasks],
         starts_empty [registering],
         started_ms,
@@ -291,9 +290,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
             receives, replication, registrar, catalog],
         starts_empty [notices, has_worked, scrub],
         identity: Identity::clone(&identity),
-        local_identity,
         registered_filters: tables.filters.clone(),
-        copies_waiting: CopiesWaiting,
         admin_permits: Arc::new(Semaphore::new(config_snapshot.admin_concurrency)),
         peer_permits: PeerPermits::new(config_snapshot.admin_concurrency),
         node_problems: std::sync::OnceLock::new(),

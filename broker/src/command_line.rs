@@ -12,7 +12,7 @@ use minimq_common::config::Config;
 use minimq_common::grpc::{PROXY_STARTED, ProxyMode, ProxyOptions, with_long_options};
 use minimq_common::monitoring::Monitored;
 use minimq_common::shutdown::Shutdown;
-use minimq_common::{logging, names, program, ready};
+use minimq_common::{listen, logging, names, program, ready};
 use minimq_store::RecoveryProgress;
 use tokio::time::Instant;
 
@@ -30,8 +30,7 @@ use crate::start_check;
 #[command(
     name = "mqbroker",
     version,
-    after_help = "Example:\n  mqbroker -n 127.0.0.1:9876 --set brokerName=broker-a --set brokerIP1=127.0.0.1 \
-                  --set storePathRootDir=/tmp/store"
+    after_help = "Example:\n  mqbroker -n 127.0.0.1:9876 --set brokerName=broker-a --set storePathRootDir=/tmp/store"
 )]
 struct Arguments {
     #[command(flatten)]
@@ -165,8 +164,8 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
     if arguments.options.print || arguments.options.print_important {
         // Some defaults depend on the broker's role. The store may have saved a different role, but printing does not
         // open the store, so use the configured one.
-        let keys = config.to_arc();
-        Role::derive_defaults(&config, keys.fails_over_quickly_as(keys.store.broker_role));
+        let role = config.get().store.broker_role;
+        Role::derive_defaults(&config, role);
     }
     if arguments.options.prints(&config) {
         return Ok(());
@@ -192,6 +191,7 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
         true => load_config(&arguments.options, StoreAccess::Write)?,
         false => config,
     };
+    listen::explain(&config);
     // All connections share one runtime, because a runtime for each core is no faster, with one connection or with
     // many.
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -226,6 +226,7 @@ fn test_start(
     config: &Config<BrokerConfig>,
     proxy: Option<StartProxy>,
 ) -> Result<(), String> {
+    listen::explain(config);
     let check = async {
         if let Some(proxy) = proxy {
             (proxy.check)(config, arguments.proxy.json_file.as_deref())?;

@@ -134,12 +134,7 @@ pub mod stats {
 #[doc(hidden)]
 pub mod topic {
     pub use crate::metadata::Wanted;
-    pub use crate::state::TopicTable;
-
-    /// The maximum number of queues of a topic.
-    // Not a re-export: the constant comes from another crate, where the API compatibility check (`packaging/check-api`)
-    // cannot follow it.
-    pub const MAX_QUEUES: i32 = crate::state::MAX_QUEUES;
+    pub use crate::state::{MAX_QUEUES, TopicTable};
 }
 
 /// SQL and tag filters.

@@ -8,7 +8,7 @@
 
 use std::sync::atomic::Ordering;
 
-use minimq_common::monitoring::security_warnings;
+use minimq_common::monitoring::tls_warning;
 use minimq_protocol::internal::health::Impact::{self, Degraded, NotReady, Warning};
 use minimq_protocol::internal::health::{
     DEPLOYMENT, Problem, ProblemKind as Kind, ProblemList, SYNC_MICROS,
@@ -55,7 +55,8 @@ impl Broker {
             &mut problems,
             if waits_for_others { Degraded } else { NotReady },
         );
-        problems.add(NotReady, Kind::Catalog, self.log.fence_notice());
+        // A Service of Kubernetes leads only to ready brokers, and the fence is lifted through it.
+        problems.add(Degraded, Kind::Catalog, self.log.fence_notice());
         let fault = self.replication.machine_fault();
         problems.extend(fault.map(|fault| self.replication.describe_fault(fault)));
         if let Some(node_problems) = self.node_problems.get() {
@@ -156,7 +157,7 @@ impl Broker {
         problems.add(Warning, Kind::Store, self.scrub.warning(&self.store));
         problems.add(Warning, Kind::Replication, self.role.warning(&self.config));
         let tls = self.config.get().client_tls();
-        problems.extend(security_warnings(self.access.as_deref(), &tls));
+        problems.extend(tls_warning(&tls));
     }
 
     /// Why this broker cannot store messages: from producers or, on a slave, from its master.

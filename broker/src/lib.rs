@@ -82,7 +82,8 @@
 //!   *in-flight limits* cover all pending messages, delivered or not.
 //! - A pending message is *due* when it may be delivered. A pending retry is *parked* if one topic's worker has read
 //!   it, and has reserved it for the worker of another topic.
-//! - A dead letter (or *letter*) is *handled* once an operator has replayed or discarded it.
+//! - A dead letter (or *letter*) is *handled* once an operator has replayed or discarded it. Until then it is
+//!   *moved* like a waiting message, but within its own queue.
 //! - A *seek* is a move of a group's offset that its consumers have yet to follow.
 //! - A *late start* happens when a group without offsets starts to read a topic, and skips its oldest messages.
 //! - When a topic is extended to this set, its *readers* are the groups that already consume it at other sets.

@@ -11,7 +11,7 @@ use minimq_common::memory;
 use minimq_remoting::internal::{is_loopback_alias, own_ip_towards};
 use minimq_remoting::{Latencies, Limits, Server, ServerConfig, ServerHandle, address};
 
-use crate::base::{Identity, LocalIdentity, StartError, bracketed, name_servers_of};
+use crate::base::{Identity, StartError, bracketed, name_servers_of};
 use crate::config::BrokerConfig;
 use crate::requests::BrokerService;
 use crate::services::Broker;
@@ -27,7 +27,7 @@ impl Listeners {
     /// Chooses the addresses to listen on: `listenPort`, and `listenPort - 2`, which RocketMQ's clients use as their
     /// "VIP channel". With `listenPort=0`, reserves `preferred_port` instead, or else any free port.
     pub(crate) fn bind(settings: &BrokerConfig, preferred_port: u16) -> Result<Self, StartError> {
-        let ip = settings.bind_ip().map_err(StartError::Setting)?;
+        let ip = settings.bind_address;
         let main = SocketAddr::new(ip, settings.server.listen_port);
         if main.port() == 0 {
             let reserve = |port| {
@@ -89,13 +89,13 @@ pub(crate) async fn identity(
     settings: &BrokerConfig,
     port: u16,
     ha_port: u16,
-) -> Result<(Identity, LocalIdentity), StartError> {
+) -> Result<Identity, StartError> {
     let host = settings
         .broker
         .broker_ip1
         .clone()
-        .unwrap_or_else(|| match settings.bind_ip() {
-            Ok(ip) if !ip.is_unspecified() => ip.to_string(),
+        .unwrap_or_else(|| match settings.bind_address {
+            ip if !ip.is_unspecified() => ip.to_string(),
             _ => address::own_ip().to_string(),
         });
     let address = format!("{}:{port}", bracketed(&host));
@@ -107,25 +107,22 @@ pub(crate) async fn identity(
     // A message id contains the broker's IP address, to which clients connect to look the message up. Normally the id
     // gets the resolved address. But a host name may resolve to loopback here, and to a real address elsewhere. The id
     // then gets the bound address, or else the address of the interface that leads to the name servers.
-    let store_ip = match settings.bind_ip() {
+    let store_ip = match settings.bind_address {
         _ if !resolved.ip().is_loopback() || !is_loopback_alias(&address).await => resolved.ip(),
-        Ok(ip) if !ip.is_unspecified() => ip,
+        ip if !ip.is_unspecified() => ip,
         _ => own_ip_towards(&[vec![address.clone()], name_servers_of(settings)].concat()).await,
     };
     let ha_host = settings.broker.broker_ip2.clone().unwrap_or(host);
-    let identity = Identity {
+    Ok(Identity {
         cluster: settings.broker.broker_cluster_name.clone(),
         name: settings.broker.broker_name.clone(),
         id: settings.broker.broker_id,
         address,
         store_host: SocketAddr::new(store_ip, port),
         ha_address: format!("{}:{ha_port}", bracketed(&ha_host)),
-    };
-    let local_identity = LocalIdentity {
         resolved_ip: resolved.ip(),
         fingerprint: fingerprint(&settings.store.store_path_root_dir),
-    };
-    Ok((identity, local_identity))
+    })
 }
 
 /// A hash that identifies this machine and store folder. Clients get it from the name servers, and use it to check that
@@ -153,7 +150,6 @@ mod tests {
     #[test]
     fn a_free_port_that_was_chosen_goes_to_no_other_listener() {
         let mut sources = Sources::default();
-        sources.set_key("bindAddress", "127.0.0.1");
         sources.set_key("listenPort", "0");
         let settings = Config::<BrokerConfig>::load(&sources).unwrap().to_arc();
         let any_port = 0;

@@ -34,7 +34,7 @@ impl LocalBrokers {
         entries.push(Entry {
             config: running.broker.config.clone(),
             listener: PipeListener::of(running.server()),
-            source_ip: source_ip(running.broker.local_identity.resolved_ip),
+            source_ip: source_ip(running.broker.identity.resolved_ip),
             _redirects: register_redirects(running),
             identity,
         });
@@ -66,7 +66,7 @@ fn register_redirects(running: &Running) -> Vec<Arc<LocalServer>> {
     let acl_ip = broker
         .access
         .is_some()
-        .then_some(broker.local_identity.resolved_ip);
+        .then_some(broker.identity.resolved_ip);
     let ha_address = identity.ha_address.clone();
     let mut redirects = vec![LocalServer::register(listening, acl_ip, move |address| {
         address == identity.address || address == identity.address_in_routes(&config.get())

@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::archive_reads::ArchiveReads;
 use crate::archiver::Archiver;
-use crate::base::{Identity, LocalIdentity, PeerPermits, Timings};
+use crate::base::{Identity, PeerPermits, Timings};
 use crate::catalog::Catalog;
 use crate::clients::{ClientRegistry, FilterServerRegistry, Notices, PendingRequests};
 use crate::config::BrokerConfig;
@@ -50,8 +50,6 @@ pub struct Broker {
     /// Names and addresses of this broker.
     #[doc(hidden)]
     pub identity: Identity,
-    /// What identifies this broker on its machine.
-    pub(crate) local_identity: Arc<LocalIdentity>,
     /// Wall clock.
     #[doc(hidden)]
     pub clock: Clock,
@@ -105,9 +103,6 @@ pub struct Broker {
     /// Chooses which producer gets the check of a transaction.
     #[doc(hidden)]
     pub asker: Arc<Asker>,
-    /// Empty; kept for API compatibility.
-    #[doc(hidden)]
-    pub copies_waiting: CopiesWaiting,
     /// Statistics of messages.
     #[doc(hidden)]
     pub stats: Arc<Stats>,
@@ -181,7 +176,3 @@ pub struct Broker {
     #[doc(hidden)]
     pub tasks: TaskTracker,
 }
-
-/// An empty type, kept so that the public field `Broker::copies_waiting` still compiles.
-#[derive(Debug, Default)]
-pub struct CopiesWaiting;

@@ -25,6 +25,7 @@ impl Broker {
         let work = async {
             self.wait_for_dispatch_and_index().await;
             self.delay.wait_for_next_round().await;
+            self.clients.review_subscriptions(self.clock.now_ms());
             let broker = self.clone();
             // `maintain_journal` persists the offset commits. Errors are ignored here, because a periodic task retries
             // and logs them.

@@ -104,6 +104,8 @@ impl Broker {
         mut progress: Box<dyn FnMut(RecoveryProgress) + Send>,
     ) -> Result<Running, StartError> {
         config.get().check().map_err(StartError::Setting)?;
+        start_check::check_name_servers(&config)?;
+        start_check::refuse_to_expose_protected_store(&config)?;
         start_check::refuse_dledger(&config.get())?;
         archiver::refuse_unfinished_restore(&config.get())?;
         let archive_storage = archiver::open_storage(&config.get(), &environment)?;
@@ -132,13 +134,12 @@ impl Broker {
 
         let listeners = Listeners::bind(&settings, port)?;
         let (ha_port, replication_listener) = ha::port::listen(&settings, listeners.port);
-        let (identity, local_identity) = identity(&settings, listeners.port, ha_port).await?;
+        let identity = identity(&settings, listeners.port, ha_port).await?;
         let parts = Parts {
             client: client_of(&settings)?,
             started_ms: now_ms,
             config,
             identity,
-            local_identity,
             clock,
             timings,
             delay_levels,

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use minimq_common::atomic_file;
 use minimq_common::atomic_file::AtomicFileError;
 use minimq_common::config::Config;
+use minimq_common::listen::check_registries;
 use minimq_common::program::{check_address, check_folder};
 use minimq_protocol::body::{
     ConsumerFilterTable, ConsumerOffsetWrapper, DelayOffsetWrapper, SubscriptionGroupWrapper,
@@ -13,8 +14,8 @@ use minimq_protocol::body::{
 };
 use minimq_store::StoreError;
 
-use crate::base::StartError;
-use crate::config::BrokerConfig;
+use crate::base::{StartError, name_servers_of};
+use crate::config::{BrokerConfig, own_account};
 use crate::ha;
 use crate::listeners::{Listeners, identity};
 use crate::requests::access;
@@ -24,6 +25,8 @@ use crate::requests::access;
 /// # Errors
 /// The error that the start would report.
 pub(crate) async fn check(config: &Config<BrokerConfig>) -> Result<(), StartError> {
+    check_name_servers(config)?;
+    refuse_to_expose_protected_store(config)?;
     let settings = config.to_arc();
     let store = settings.store_config();
     let root = &store.store_path_root_dir;
@@ -66,6 +69,40 @@ pub(crate) async fn check(config: &Config<BrokerConfig>) -> Result<(), StartErro
     }
     let ha_port = ha::port::ha_port_for(&settings, listeners.port);
     identity(&settings, listeners.port, ha_port).await.map(drop)
+}
+
+pub(crate) fn check_name_servers(config: &Config<BrokerConfig>) -> Result<(), StartError> {
+    check_registries(config, "namesrvAddr", &name_servers_of(&config.get()))
+        .map_err(StartError::Setting)
+}
+
+/// A key that was forgotten at a restart, after a restore or at a slave must not open protected messages to other
+/// machines.
+pub(crate) fn refuse_to_expose_protected_store(
+    config: &Config<BrokerConfig>,
+) -> Result<(), StartError> {
+    let settings = config.get();
+    let has_decided = settings.broker.acl_enable || config.is_given("authenticationEnabled");
+    if has_decided || settings.bind_address.is_loopback() {
+        return Ok(());
+    }
+    let file = settings.users_file();
+    if file.exists() {
+        return Err(StartError::Setting(format!(
+            "this store has users in {}, but the broker would let anyone on the network in: set \
+             authenticationEnabled=true, or false to do without them",
+            file.display()
+        )));
+    }
+    let may_copy = settings.is_slave() || settings.store.enable_controller_mode;
+    if may_copy && own_account(&settings).is_some() && !config.is_given("aclEnable") {
+        return Err(StartError::Setting(
+            "this broker would copy its master with an account, and let anyone on the network read the copy: give it \
+             its master's access control, or set aclEnable=false"
+                .to_owned(),
+        ));
+    }
+    Ok(())
 }
 
 /// Refuses a store of RocketMQ's DLedger mode. DLedger keeps its log in its own folder and format, so the store would

@@ -11,6 +11,8 @@ use tokio::time::MissedTickBehavior;
 use crate::archiver::RetentionHold;
 use crate::arrivals::ArrivalListener;
 use crate::base::{in_thread, sleep_unless_stopping};
+use crate::clients::mixed_filters_file;
+use crate::consume::retries::LetterMover;
 use crate::lag;
 use crate::requests::access::watch_access;
 use crate::requests::on_consumer_left;
@@ -22,6 +24,8 @@ use crate::services::Broker;
 /// Interval of the journal task, which writes offset commits in batches.
 const JOURNAL_TICK: Duration = Duration::from_millis(100);
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
+const DISK_SHARE_INTERVAL: Duration = Duration::from_secs(1);
+const MIXED_FILTERS_TICK: Duration = Duration::from_millis(500);
 
 /// Boxed, so that the code that spawns a task is compiled only once.
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -35,8 +39,10 @@ impl Broker {
             Box::pin(precompile_filters(self.clone())),
             Box::pin(send_notices(self.clone())),
             Box::pin(expire_clients_and_leftovers(self.clone())),
+            Box::pin(keep_mixed_filters(self.clone())),
             Box::pin(count_deleted_unconsumed(self.clone())),
             Box::pin(sample_lags_and_sizes(self.clone())),
+            Box::pin(share_disk(self.clone())),
             Box::pin(self.pulls.clone().answer_due_pulls()),
             Box::pin(export_tables(self.clone())),
             Box::pin(self.replication.clone().notify_replaced_master()),
@@ -52,6 +58,10 @@ impl Broker {
 
     /// Starts the tasks that affect the content of the commit log. The simulation test runs these too.
     pub(crate) fn start_log_tasks(self: &Arc<Self>) {
+        let letter_mover = LetterMover {
+            retries: self.retries.clone(),
+            waiting: self.waiting.clone(),
+        };
         self.spawn_all([
             Box::pin(maintain_journal(self.clone())),
             Box::pin(self.log.clone().run_expiry_clock(self.stopping.clone())),
@@ -59,6 +69,7 @@ impl Broker {
             Box::pin(adopt_readers(self.clone(), self.registrar.peers.clone())),
             Box::pin(self.archiver.clone().run()),
             Box::pin(self.transactions.clone().check_transactions()),
+            Box::pin(letter_mover.run()),
             Box::pin(self.retention.clone().run_expiry_loop(Tier::Local)),
             Box::pin(self.retention.clone().run_expiry_loop(Tier::Archive)),
             Box::pin(
@@ -179,6 +190,18 @@ async fn sample_lags_and_sizes(broker: Arc<Broker>) {
     }
 }
 
+/// Begins at once, so that a restart does not let the largest topic into the reserve.
+async fn share_disk(broker: Arc<Broker>) {
+    loop {
+        let quotas = broker.quotas.clone();
+        // The join fails only if the runtime shuts down.
+        let _ = in_thread(move || quotas.update_disk_share()).await;
+        if !sleep_unless_stopping(&broker.stopping, DISK_SHARE_INTERVAL).await {
+            return;
+        }
+    }
+}
+
 async fn expire_clients_and_leftovers(broker: Arc<Broker>) {
     while sleep_unless_stopping(&broker.stopping, SCAN_INTERVAL).await {
         let now_ms = broker.clock.now_ms();
@@ -198,6 +221,27 @@ async fn expire_clients_and_leftovers(broker: Arc<Broker>) {
             connection.close(minimq_remoting::CloseReason::Requested(
                 "no heartbeat for 120 s",
             ));
+        }
+        broker.clients.review_subscriptions(now_ms);
+    }
+}
+
+/// Prepares for a restart and for a promotion, after which the broker has yet to hear from the members of groups.
+async fn keep_mixed_filters(broker: Arc<Broker>) {
+    let file = Arc::new(mixed_filters_file(
+        &broker.config.get().store.store_path_root_dir,
+    ));
+    loop {
+        if broker.config.get().is_slave() {
+            broker.clients.record_being_slave(broker.clock.now_ms());
+        }
+        let is_running = sleep_unless_stopping(&broker.stopping, MIXED_FILTERS_TICK).await;
+        if broker.clients.has_unsaved_filters() {
+            let (clients, file) = (broker.clients.clone(), file.clone());
+            _ = in_thread(move || clients.save_mixed_filters(&file)).await;
+        }
+        if !is_running {
+            return;
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Every recorded SQL92 expression evaluates here as in RocketMQ 4.9.8, except for those that have more text after
-//! their first whole expression. The operators that search in text evaluate as in 5.5.0.
+//! Every recorded SQL92 expression evaluates here as in RocketMQ 4.9.8, with two exceptions: text after the first whole
+//! expression is refused, and numbers are compared by their value. The operators that search in text evaluate as in
+//! 5.5.0.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,11 +31,35 @@ const NEWER: [&str; 6] = [
     "b NOT ENDSWITH 'c'",
 ];
 
+/// Values that Java reads as floating-point numbers. Here they are no numbers, so a comparison with one is unknown.
+const ONLY_JAVA_NUMBERS: [&str; 3] = ["NaN", "Infinity", "1.0f"];
+
+/// Recorded expressions, separated by `;`, that have another result for some properties. 4.9.8 cannot negate a property,
+/// takes `1.0` and `1` in two properties as unequal, and has no numbers in IN.
+const BY_VALUE: &str = r"-a = -5 ; a = b ; a <> b ; a IN (5) ; a IN (5,'5')";
+
+/// Whether `result` differs from the recorded row because numbers are not Java's types here.
+fn is_due_to_numbers(row: &[&str], properties: &BTreeMap<String, String>, result: &str) -> bool {
+    if result == "error compile" {
+        return false;
+    }
+    // 4.9.8 skips a message whose property does not have the type of the other side. Here the evaluation goes on.
+    let has_failed = row[3].starts_with("evaluate");
+    // It refuses a constant that `long` or `double` cannot hold, and also `0.0`.
+    let is_out_of_range = row[3].ends_with("<-NumberFormatException")
+        || row[4].contains("is greater than")
+        || row[4].contains("is less than");
+    let is_java_number = |value: &String| ONLY_JAVA_NUMBERS.contains(&value.as_str());
+    has_failed || is_out_of_range || (result == "null " && properties.values().any(is_java_number))
+}
+
 #[test]
 fn every_recorded_expression_has_the_recorded_result() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/sql92.tsv");
     let table = std::fs::read_to_string(path).unwrap_or_else(|e| panic!("{path}: {e}"));
     let mut refused: BTreeSet<&str> = REFUSED.split(';').map(str::trim).collect();
+    let by_value: BTreeSet<&str> = BY_VALUE.split(';').map(str::trim).collect();
+    let mut seen_by_value = BTreeSet::new();
     let (mut wrong, mut seen) = (Vec::new(), BTreeSet::new());
     let mut rows = 0;
     for line in table.lines().skip(1) {
@@ -49,21 +74,26 @@ fn every_recorded_expression_has_the_recorded_result() {
         let result = match Selector::parse(&text) {
             Err(_) => "error compile".to_owned(),
             Ok(selector) => match selector.evaluate(lookup) {
-                Ok(Some(value)) => format!("{value} "),
-                Ok(None) => "null ".to_owned(),
-                Err(_) => "error evaluate".to_owned(),
+                Some(value) => format!("{value} "),
+                None => "null ".to_owned(),
             },
         };
         let stage = columns[3].split(':').next().unwrap_or("");
         let expected = if refused.contains(text.as_str()) {
-            seen.insert(text);
+            seen.insert(text.clone());
             "error compile".to_owned()
         } else {
             format!("{} {stage}", columns[2])
         };
         rows += 1;
-        if result != expected {
-            wrong.push(format!("{line}\n    here: {result}"));
+        if result == expected
+            || (!seen.contains(&text) && is_due_to_numbers(&columns, &properties, &result))
+        {
+            continue;
+        }
+        match by_value.get(text.as_str()) {
+            Some(listed) => _ = seen_by_value.insert(*listed),
+            None => wrong.push(format!("{line}\n    here: {result}")),
         }
     }
     assert!(rows > 3000, "only {rows} rows");
@@ -75,6 +105,7 @@ fn every_recorded_expression_has_the_recorded_result() {
         wrong.len(),
         wrong.join("\n")
     );
+    assert_eq!(seen_by_value, by_value);
 }
 
 fn result_of(text: &str) -> String {
@@ -86,14 +117,10 @@ fn result_of(text: &str) -> String {
     let result = selector.evaluate(|name| properties.get(name));
     assert_eq!(
         selector.matches_properties(properties),
-        result == Ok(Some(true)),
+        result == Some(true),
         "{text}"
     );
-    match result {
-        Ok(Some(value)) => value.to_string(),
-        Ok(None) => "null".to_owned(),
-        Err(_) => "error".to_owned(),
-    }
+    result.map_or("null".to_owned(), |value| value.to_string())
 }
 
 /// The results are those of `rocketmq-filter` 5.5.0, with `CONTAINS`, `STARTSWITH` and `ENDSWITH` in the place of `@`.
@@ -130,7 +157,8 @@ fn searches_in_text_have_the_results_of_5_x() {
         ("FALSE = b @ 'x'", ["true"; 3]),
         ("b @ 'abc' NOT @ 'x'", ["false"; 3]),
         ("b @ 'x' AND FALSE OR b @ 'abc'", ["true"; 3]),
-        ("(b > 1) @ 'x'", ["error"; 3]),
+        // 5.5.0 fails here, because `b` is no number.
+        ("(b > 1) @ 'x'", ["false"; 3]),
         ("(b > 1) @ ''", ["false"; 3]),
         ("q @ 'it''s ü'", ["true"; 3]),
         ("b @ n", ["refused"; 3]),

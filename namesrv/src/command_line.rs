@@ -11,7 +11,7 @@ use minimq_common::clock::Clock;
 use minimq_common::config::{Config, Origin};
 use minimq_common::logging::{self, Logging};
 use minimq_common::shutdown::Shutdown;
-use minimq_common::{atomic_file, program, ready};
+use minimq_common::{atomic_file, listen, program, ready};
 use minimq_protocol::body::KvConfigTable;
 use minimq_remoting::cannot_listen;
 
@@ -49,6 +49,7 @@ fn start(arguments: &Arguments) -> Result<(), String> {
     if has_printed_config {
         return Ok(());
     }
+    listen::explain(&config);
     if arguments.test {
         return options.test(&config, || check_startup(&config.get()));
     }
@@ -87,7 +88,7 @@ fn check_startup(settings: &NamesrvConfig) -> Result<(), String> {
         .check()
         .and_then(|()| settings.client_tls().check())
         .map_err(error_text)?;
-    let addr = settings.listen_addr().map_err(error_text)?;
+    let addr = settings.listen_addr();
     program::check_address(addr).map_err(|error| error_text(cannot_listen(&addr, &error)))
 }
 

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use minimq_common::config::{ByteSize, Invalid};
+use minimq_common::listen::{LOOPBACK, Listens, host_of};
 use minimq_common::logging::LogConfig;
 use minimq_common::monitoring::MonitoringKeys;
 use minimq_common::{memory, tls};
@@ -21,8 +22,9 @@ minimq_common::config! {
     pub struct NamesrvConfig {
         /// Port to listen on; 0 takes a free one.
         listen_port: u16 = 9876, "listenPort", important;
-        /// Address to listen on.
-        bind_address: String = "0.0.0.0".into(), "bindAddress", important;
+        /// Address to listen on. The default is all addresses with aclEnable=true, or if controllerDLegerPeers gives this
+        /// name server an address other than loopback.
+        bind_address: IpAddr = LOOPBACK, "bindAddress", important, derived(Listens::default_bind_ip);
         /// File of the KV configuration.
         kv_config_path: PathBuf = home().join("namesrv/kvConfig.json"), "kvConfigPath", important;
         /// File that keeps changes made at run time; the file of -c unless set.
@@ -63,7 +65,7 @@ minimq_common::config! {
         /// Port for metrics; 0 takes a free one.
         metrics_port: u16 = 5558, "metricsPromExporterPort", important;
 
-        /// Whether requests that change something must be signed by an account of aclFile.
+        /// Whether changes, listings and requests for settings must be signed by an account of aclFile.
         acl_enable: bool = false, "aclEnable", important;
         /// File with the accounts, in the format of plain_acl.yml. Created without accounts if it is missing.
         acl_file: PathBuf = "conf/plain_acl.yml".into(), "aclFile";
@@ -91,9 +93,9 @@ minimq_common::config! {
 
         /// TLS on the port: disabled, permissive or enforcing.
         tls_mode: String = "permissive".into(), "tls.server.mode";
-        /// Whether to use a certificate that is generated at each start, instead of the files below. With
-        /// tls.server.certPath the default is false.
-        tls_test_mode: bool = true, "tls.test.mode.enable", derived(|c| c.tls_cert.is_none());
+        /// Whether to use a certificate that is generated at each start, instead of the files below. Default: true,
+        /// unless tls.server.certPath is set.
+        tls_test_mode: Option<bool> = None, "tls.test.mode.enable";
         /// Whether clients have to send a certificate: none, optional or require.
         tls_client_auth: String = "none".into(), "tls.server.need.client.auth";
         /// Private key, PEM.
@@ -188,15 +190,34 @@ fn home() -> PathBuf {
     std::env::home_dir().unwrap_or_else(|| PathBuf::from("."))
 }
 
+impl Listens for NamesrvConfig {
+    const HOW_TO_OPEN: &'static str =
+        "give it accounts (aclEnable=true), or open it to anyone with bindAddress=0.0.0.0";
+
+    fn bind_ip(&self) -> IpAddr {
+        self.bind_address
+    }
+
+    fn checks_users(&self) -> bool {
+        self.acl_enable
+    }
+
+    fn own_hosts(&self) -> Vec<String> {
+        let group = self.peers().ok().flatten();
+        let own_address = group.iter().filter_map(|(id, peers)| peers.addr(*id));
+        own_address
+            .map(|address| host_of(address).to_owned())
+            .collect()
+    }
+}
+
 #[doc(hidden)]
 impl NamesrvConfig {
     /// Checks that involve several keys, for [`Config::load_with`](minimq_common::config::Config::load_with).
     ///
     /// # Errors
-    /// `bindAddress` is not an IP address, a `tls.` key has an unknown value, or the keys of the Raft group are
-    /// incomplete or wrong.
+    /// A `tls.` key has an unknown value, or the keys of the Raft group are incomplete or wrong.
     pub fn finish(config: &mut Self) -> Result<(), Invalid> {
-        config.bind_ip()?;
         config.peers()?;
         tls::check(config)
     }
@@ -231,18 +252,8 @@ impl NamesrvConfig {
     }
 
     /// The address to listen on.
-    ///
-    /// # Errors
-    /// `bindAddress` is not an IP address.
-    pub fn listen_addr(&self) -> Result<SocketAddr, Invalid> {
-        Ok(SocketAddr::new(self.bind_ip()?, self.listen_port))
-    }
-
-    fn bind_ip(&self) -> Result<IpAddr, Invalid> {
-        let text = self.bind_address.trim();
-        text.trim_matches(['[', ']'])
-            .parse()
-            .map_err(|_| Invalid::new("bindAddress", "an IP address, for example 127.0.0.1 or ::"))
+    pub fn listen_addr(&self) -> SocketAddr {
+        SocketAddr::new(self.bind_address, self.listen_port)
     }
 
     /// Limits of connections.
@@ -375,10 +386,7 @@ mod tests {
             assert!(error.contains(key), "{error}");
         }
         let config = load(&["bindAddress=[::1]", "listenPort=1"]).unwrap();
-        assert_eq!(
-            config.get().listen_addr().unwrap(),
-            "[::1]:1".parse().unwrap()
-        );
+        assert_eq!(config.get().listen_addr(), "[::1]:1".parse().unwrap());
     }
 
     #[test]

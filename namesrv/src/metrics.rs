@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::atomic::Ordering;
 
-use minimq_common::monitoring::{Monitored, Series, Trouble, security_warnings};
+use minimq_common::monitoring::{Monitored, Series, Trouble, tls_warning};
 use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
 
 use crate::catalog::CommandLog;
@@ -62,10 +62,7 @@ impl State {
                 .then_some("this name server knows no leader, so it takes no part in elections");
             problems.add(Impact::Degraded, ProblemKind::Elections, leaderless);
         }
-        problems.extend(security_warnings(
-            self.access.as_deref(),
-            &config.client_tls(),
-        ));
+        problems.extend(tls_warning(&config.client_tls()));
         problems
     }
 }

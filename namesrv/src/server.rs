@@ -23,7 +23,7 @@ use crate::blocking::in_thread;
 use crate::config::NamesrvConfig;
 use crate::consensus::machine::Machine;
 use crate::consensus::{self, Brokers, Consensus, Ending, LogError};
-use crate::handler::{Handler, OnUpdate, State, follow_administrators};
+use crate::handler::{Handler, OnUpdate, State, follow_catalog_users};
 use crate::internal::Embedding;
 use crate::kv_config::KvConfig;
 use crate::registry::{Registry, View};
@@ -112,7 +112,7 @@ impl NameServer {
         let simulated_machine = None;
         let state = State::open(config, embedding, simulated_machine)?;
         let server_config = ServerConfig {
-            addrs: vec![config_values.listen_addr()?],
+            addrs: vec![config_values.listen_addr()],
             limits: config_values.limits(),
             tls: config_values.tls(),
         };
@@ -238,13 +238,6 @@ impl Running {
     }
 
     fn warn_about_acl_settings(&self) {
-        let addr = self.local_addr();
-        if self.state.access.is_none() && !addr.ip().is_loopback() {
-            tracing::warn!(
-                "aclEnable=false: anyone who can connect to {addr} can register brokers, delete topics and change \
-                 settings"
-            );
-        }
         if let Some(access) = &self.state.access
             && access.is_empty()
             && !self.state.has_broker_users
@@ -330,6 +323,7 @@ impl State {
             master_addresses: Default::default(),
             access_addresses: Default::default(),
             open_sets: Default::default(),
+            heard_sets: Default::default(),
             order_lock: Mutex::default(),
             broker_connections: DashMap::new(),
             running_permits: Semaphore::new(config_values.max_slow_requests),
@@ -349,8 +343,8 @@ impl State {
             Self::remove_silent_brokers,
         );
         self.spawn_periodic(stop, KV_LOG_DELAY_AND_INTERVAL, |state| state.kv.log());
-        let admin_sync = follow_administrators(self.clone());
-        tokio::spawn(stop.clone().run_until_cancelled_owned(admin_sync));
+        let user_sync = follow_catalog_users(self.clone());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(user_sync));
         if let Some(consensus) = &self.consensus {
             let delay_and_period = (ORDER_MIGRATION_INTERVAL, ORDER_MIGRATION_INTERVAL);
             self.spawn_periodic(stop, delay_and_period, Self::migrate_orders_to_catalog);

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 use minimq_archive::LowWatermark;
 use minimq_protocol::body::{
-    Attributes, DataVersion, FilterAttachment, FilterVersion, FullGroup, FullTopic, MessageQueue,
-    SubscriptionData,
+    Attributes, DataVersion, FilterAttachment, FilterVersion, MessageQueue, SubscriptionData,
+    SubscriptionGroupConfig, TopicConfig,
 };
 
 use crate::archive_change::{ArchiveEdit, ArchiveOwner};
@@ -28,7 +28,7 @@ pub const TIMERS_PER_BLOCK: i64 = u128::BITS as i64;
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
     /// A topic is created or changed. In all variants, the `DataVersion` is the table's version after the change.
-    Topic(DataVersion, FullTopic),
+    Topic(DataVersion, Arc<TopicConfig>),
     /// A topic is deleted, together with all groups' offsets in it and all of its messages before this record.
     TopicDeleted(DataVersion, String),
     /// Raises a topic's low watermark. A watermark at log offset 0 instead removes the watermark of a deleted topic.
@@ -46,7 +46,7 @@ pub enum Change {
     ArchiveOwner(ArchiveOwner),
     /// Raises only the version of the topic table, so that name servers read the table again.
     TopicsVersion(DataVersion),
-    Group(DataVersion, FullGroup),
+    Group(DataVersion, Arc<SubscriptionGroupConfig>),
     GroupDeleted(DataVersion, String),
     /// Replaces all quotas of an account.
     AccountQuota {
@@ -293,13 +293,13 @@ impl Change {
         Some(match kind {
             1 => Self::Topic(
                 decoder.version()?,
-                FullTopic::from_json(decoder.bytes()?).ok()?,
+                Arc::new(TopicConfig::from_json(decoder.bytes()?).ok()?),
             ),
             2 => Self::TopicDeleted(decoder.version()?, decoder.text()?),
             3 => Self::TopicsVersion(decoder.version()?),
             4 => Self::Group(
                 decoder.version()?,
-                FullGroup::from_json(decoder.bytes()?).ok()?,
+                Arc::new(SubscriptionGroupConfig::from_json(decoder.bytes()?).ok()?),
             ),
             5 => Self::GroupDeleted(decoder.version()?, decoder.text()?),
             6 => Self::Offsets {
@@ -455,7 +455,7 @@ impl Encoder<'_> {
         })
     }
 
-    /// A step's `holder` is not stored, and is decoded as 0, which means no holder.
+    /// A step's `holder` and `blame` are not stored, and are decoded as their defaults.
     fn step(&mut self, step: &Step) -> &mut Self {
         match step {
             Step::Reset(offset) => self.kind(0).number(*offset),
@@ -565,6 +565,7 @@ impl<'b> Decoder<'_, 'b> {
                         attempts,
                         group_hash,
                         holder: 0,
+                        blame: crate::in_flight_change::Blame::default(),
                         delivered_ms,
                         due_ms,
                     },

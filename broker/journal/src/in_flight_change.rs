@@ -3,6 +3,34 @@
 
 use std::ops::Range;
 
+/// Whether it is a message's own fault if its last delivery ends without a word from the consumer. Another message may
+/// have killed or hung that consumer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Blame {
+    /// The consumer may have had other messages too.
+    #[default]
+    Shared,
+    /// The message was delivered for a trial, which the consumer has yet to begin.
+    TrialPending,
+    /// The consumer had only this message.
+    Sole,
+    /// A push consumer has put the message off, which is how some report a failure.
+    Reported,
+    /// The delivery was no trial, and has not counted as an attempt.
+    GivenBack,
+}
+
+impl Blame {
+    /// A message that is given back during its trial needs another one.
+    #[must_use]
+    pub fn given_back(self) -> Self {
+        match self {
+            Self::TrialPending | Self::Sole => Self::Shared,
+            Self::Shared | Self::Reported | Self::GivenBack => Self::GivenBack,
+        }
+    }
+}
+
 /// Consecutive pending messages with the same state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PendingRun {
@@ -13,14 +41,25 @@ pub struct PendingRun {
     pub group_hash: u32,
     /// The consumer for which the broker renews the invisible time; 0 for none. Not persisted.
     pub holder: u32,
-    /// When the run was last delivered; 0 for never. All receipt handles of that delivery carry this time, even after a
-    /// renewal.
+    /// Not persisted, so a new master blames no message.
+    pub blame: Blame,
+    /// The time that valid receipt handles carry, which is that of the last delivery, even after a renewal. 0 if none
+    /// is valid: before the first delivery, and after a retry.
     pub delivered_ms: i64,
     /// The run may be delivered after this time.
     pub due_ms: i64,
 }
 
 impl PendingRun {
+    pub fn was_delivered(&self) -> bool {
+        self.delivered_ms != 0 || self.attempts > 0
+    }
+
+    /// Whether the consumer has reported a failure, so that no handler has the messages until they are due.
+    pub fn waits_for_retry(&self) -> bool {
+        self.attempts > 0 && (self.delivered_ms == 0 || self.blame == Blame::Reported)
+    }
+
     /// Builds the step that sets a new due time for `offsets`, a part of this run, keeping their attempts and holder.
     pub fn reschedule_step(&self, offsets: Range<i64>, due_ms: i64) -> Step {
         Step::Delay {
@@ -41,7 +80,8 @@ pub enum Step {
     Advance(i64),
     /// Makes the run that starts at this offset pending.
     AddPending(i64, PendingRun),
-    /// Sets due time, attempts and holder of the messages in `offsets` that are still pending.
+    /// Sets due time, attempts and holder of the messages in `offsets` that are still pending. Fewer attempts
+    /// mean that the messages were given back.
     Delay {
         offsets: Range<i64>,
         due_ms: i64,

@@ -17,6 +17,7 @@
 //! | `…_change`, `corrections` | the data that some kinds of change carry |
 //! | `compat_encoding` | newer kinds, stored as older ones |
 //! | `origin` | marks the journal's records, and the other records that a broker writes itself |
+//! | `moved_letter` | what the move of a dead letter stores |
 //! | `gap`, `gap_file`, `check` | gaps, the file that remembers them, and the offline check |
 
 #![forbid(unsafe_code)]
@@ -36,6 +37,7 @@ mod gap;
 mod gap_file;
 mod group_change;
 mod in_flight_change;
+mod moved_letter;
 mod origin;
 mod record;
 
@@ -49,6 +51,9 @@ pub use expiry_change::{ExpiryEdit, RetentionPeriod};
 pub use gap::{Gap, GapCause};
 pub use gap_file::GapFile;
 pub use group_change::{DroppedTopic, Fork, Jumps, LateStart, PendingQueues, QueueJump};
-pub use in_flight_change::{PendingRun, Step};
+pub use in_flight_change::{Blame, PendingRun, Step};
+pub use moved_letter::{
+    FirstStored, LETTER_MOVER_GROUP, LETTER_QUEUE_ID, moved_from, properties_of_moved_letter,
+};
 pub use origin::{Origin, first_half_offset, is_journal_record};
 pub use record::{HEADER_LEN, Record, RecordHeader, RecordKind, decode_changes};

@@ -31,6 +31,8 @@ pub enum Origin {
     EndsTransaction(i64),
     /// A copy of the half message of this transaction, which is still open.
     ContinuesTransaction(i64),
+    /// Moves the dead letter at this offset of the record's own queue.
+    MovedLetter(i64),
 }
 
 impl Origin {
@@ -39,6 +41,7 @@ impl Origin {
     pub fn encode(self) -> i64 {
         let (kind, value) = match self {
             Self::Journal => (0, 0),
+            Self::MovedLetter(offset) => (0, offset + 1),
             Self::Delayed { level, offset } => {
                 debug_assert!((1..1 << LEVEL_BITS).contains(&level));
                 (1, offset << LEVEL_BITS | i64::from(level))
@@ -59,7 +62,8 @@ impl Origin {
         let bits = !encoded;
         let value = bits >> 2;
         (bits >= 0).then_some(match bits & 3 {
-            0 => Self::Journal,
+            0 if value == 0 => Self::Journal,
+            0 => Self::MovedLetter(value - 1),
             // Level 0 means a timer.
             1 if value.trailing_zeros() >= LEVEL_BITS => Self::Timed(value >> LEVEL_BITS),
             1 => Self::Delayed {
@@ -81,11 +85,12 @@ impl Origin {
             Self::ContinuesTransaction(_) if topic == name::TRANS_HALF_TOPIC => {
                 Some(Change::TransactionsEnded(queue_offset..queue_offset + 1))
             }
+            Self::MovedLetter(offset) => Some(Change::letters_moved(topic, offset + 1)),
             _ => self.completion(),
         }
     }
 
-    /// The change that marks the original message as done.
+    /// The change that marks the original message as done, if that does not depend on the copy.
     pub fn completion(self) -> Option<Change> {
         match self {
             Self::Delayed { level, offset } => Some(Change::Delivered {
@@ -94,7 +99,7 @@ impl Origin {
             }),
             Self::Timed(offset) => Some(Change::timer_done(offset)),
             Self::EndsTransaction(id) => Some(Change::TransactionsEnded(id..id + 1)),
-            Self::ContinuesTransaction(_) | Self::Journal => None,
+            Self::ContinuesTransaction(_) | Self::MovedLetter(_) | Self::Journal => None,
         }
     }
 }

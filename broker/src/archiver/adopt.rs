@@ -202,7 +202,7 @@ impl Archiver {
         }
         let configured_hours = tables
             .topics
-            .entry(topic)
+            .get(topic)
             .and_then(|entry| requested_retention_hours(&self.config.get(), &entry));
         if !repair.found.is_empty()
             && configured_hours

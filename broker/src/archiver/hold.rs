@@ -236,7 +236,7 @@ impl Archiver {
         // erases the recorded time, which a future master with a shorter log retention must still honour. So record 0
         // only if the topic's own `reserve.time` is at least as long as the recorded time.
         let attribute_covers_recorded =
-            topic_retention_hours(&tables.topics.entry(topic)?) >= Some(recorded);
+            topic_retention_hours(tables.topics.get(topic)?.as_ref()) >= Some(recorded);
         self.long_retention_hours(topic)
             .or(attribute_covers_recorded.then_some(0))
             .filter(|hours| *hours != recorded)

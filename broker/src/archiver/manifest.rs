@@ -158,7 +158,7 @@ impl Archiver {
     pub(super) fn update_manifest(&self, topic: &str, manifest: &mut TopicManifest) {
         let tables = self.log.tables();
         manifest.low_watermark = tables.low_watermarks.get(topic).unwrap_or_default();
-        manifest.settings = tables.topics.entry(topic);
+        manifest.settings = tables.topics.get(topic).as_deref().cloned();
         let entry = self.entry(topic);
         // If it is unknown how far purges have reached, treat everything below the low watermark as purged.
         manifest.purged = entry

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use minimq_archive::{Reader, Topic};
-use minimq_protocol::body::{ArchiveRecovery, FullTopic};
+use minimq_protocol::body::{ArchiveRecovery, TopicConfig};
 use minimq_protocol::internal::attributes::RESERVE_TIME;
 use minimq_protocol::name::{DLQ_PREFIX, RETRY_PREFIX};
 
@@ -197,11 +197,11 @@ impl Archiver {
         &self,
         topic: &str,
         hours: i64,
-        change: impl FnOnce(Option<FullTopic>) -> Option<FullTopic>,
+        change: impl FnOnce(Option<TopicConfig>) -> Option<TopicConfig>,
     ) -> Result<(), Refusal> {
         let mut writer = self.log.writer()?;
         let topics = &self.log.tables().topics;
-        let Some(mut settings) = change(topics.entry(topic)) else {
+        let Some(mut settings) = change(topics.get(topic).as_deref().cloned()) else {
             return Ok(());
         };
         let needs_archive = hours > self.config.get().store.file_reserved_time;
@@ -211,14 +211,14 @@ impl Archiver {
         let inherits = topic_retention_hours(&settings).is_none()
             && (topic.starts_with(RETRY_PREFIX) || topic.starts_with(DLQ_PREFIX));
         if !(needs_archive && inherits) {
-            let attributes = settings.extras.attributes.get_or_insert_default();
+            let attributes = settings.attributes.get_or_insert_default();
             attributes.insert(RESERVE_TIME.key.to_owned(), hours.to_string());
         }
         // 0 means that the topic is not archived.
         let archive_hours = if needs_archive { hours } else { 0 };
         writer.write([Change::Topic(
             topics.version().next(self.clock.now_ms()),
-            settings,
+            settings.into(),
         )])?;
         tracing::info!(topic, hours, "time set for the messages in the archive");
         write_edits(

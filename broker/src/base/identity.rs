@@ -22,13 +22,7 @@ pub struct Identity {
     pub store_host: SocketAddr,
     /// The address from which slaves replicate the commit log.
     pub ha_address: String,
-}
-
-/// What identifies this broker on its machine. [`Identity`] cannot gain these fields, because that would break programs
-/// that construct it.
-#[derive(Debug)]
-pub(crate) struct LocalIdentity {
-    /// The IP address to which the host of `Identity::address` resolves on this machine.
+    /// The IP address to which the host of `address` resolves on this machine.
     pub(crate) resolved_ip: IpAddr,
     /// Distinguishes this broker from others with the same names and address. A hash of the machine and the store's
     /// folder.

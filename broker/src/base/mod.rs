@@ -23,7 +23,7 @@ pub(crate) use environment::{DEFAULT_MASTER_WAIT, LEASE};
 pub use environment::{Environment, Timings};
 pub(crate) use hash_map::HashMap;
 pub use identity::Identity;
-pub(crate) use identity::{LocalIdentity, bracketed, name_servers_of};
+pub(crate) use identity::{bracketed, name_servers_of};
 pub(crate) use locks::{Mutex, MutexGuard, RwLock, rank};
 pub(crate) use names::check_length;
 pub(crate) use ordered_watch::OrderedWatch;

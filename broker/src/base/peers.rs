@@ -159,8 +159,14 @@ pub(crate) trait Peers: Send + Sync {
     ) -> Call<TopicReaders>;
 
     /// Tells another master that a new group has started to read at this broker, from the messages stored in the last
-    /// `age_ms` milliseconds.
-    fn announce_start(&self, master: Target<'_>, reader: &TopicReader, age_ms: i64) -> Call<()>;
+    /// `age_ms` milliseconds. If `is_strict`, that start also holds where the topic is young.
+    fn announce_start(
+        &self,
+        master: Target<'_>,
+        reader: &TopicReader,
+        age_ms: i64,
+        is_strict: bool,
+    ) -> Call<()>;
 
     /// A group's consumed offsets in a topic at another broker.
     fn progress(&self, broker: Target<'_>, reader: &TopicReader) -> Call<ConsumeStats>;

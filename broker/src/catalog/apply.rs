@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use minimq_protocol::body::{DataVersion, FullTopic, TopicConfig};
+use minimq_protocol::body::{DataVersion, TopicConfig};
 use minimq_protocol::internal::catalog::content::Content;
 use minimq_protocol::internal::catalog::setting::Kind;
 
@@ -46,9 +46,9 @@ impl Batch<'_> {
         self.changes.push(change);
     }
 
-    pub(super) fn set_topic(&mut self, topic: FullTopic) {
+    pub(super) fn set_topic(&mut self, topic: TopicConfig) {
         let version = self.next_topics_version();
-        self.push(Change::Topic(version, topic));
+        self.push(Change::Topic(version, topic.into()));
     }
 
     pub(super) fn next_topics_version(&mut self) -> DataVersion {
@@ -184,7 +184,7 @@ impl Catalog {
                     if matches!(route_changes, RouteChanges::None)
                         && !self.log.catch_up.is_unassigned(topic) =>
                 {
-                    *route_changes = RouteChanges::One(topic.base.clone());
+                    *route_changes = RouteChanges::One(topic.clone());
                 }
                 Change::Topic(..) | Change::TopicsVersion(_) => *route_changes = RouteChanges::All,
                 Change::TopicDeleted(_, topic) => {

@@ -37,7 +37,7 @@ impl Catalog {
     /// broker must know before it serves clients.
     pub(crate) async fn probe(&self) {
         // A restored store's knowledge of a catalog may be outdated.
-        if self.is_enabled() && !self.restore_marker().exists() {
+        if self.is_enabled() && !self.replication.restore_marker().exists() {
             return;
         }
         let ask = |server: &String| {
@@ -292,10 +292,9 @@ impl Catalog {
     async fn follow_master(&self) -> Result<(), Refusal> {
         let term = self.lock_sync().await.term;
         if self.log.catch_up.is_current() {
-            return self.remove_restore_marker();
+            return Ok(());
         }
         let master = self.ask_master().await?;
-        self.remove_restore_marker()?;
         let has_yet_to_join = master.standing == CatalogMembership::Outside && !master.serves;
         if has_yet_to_join {
             self.log.catch_up.advance(term, |_| Phase::AdminsOnly);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use minimq_protocol::body::FullGroup;
+use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::internal::attributes::Owner;
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::{ConsumeMode, GroupEntry};
@@ -29,7 +29,7 @@ impl Catalog {
         entry: Option<&Entry>,
         batch: &mut Batch<'_>,
     ) -> Result<(), Refusal> {
-        let existing = self.metadata.groups.entry(name);
+        let existing = self.metadata.groups.get(name);
         let Some(entry) = entry else {
             if existing.is_some() {
                 tracing::info!(group = name, "consumer group deleted by the catalog");
@@ -40,10 +40,8 @@ impl Catalog {
         };
         let entry: GroupEntry = entry.decode()?;
         let mut group = settings_of(&entry, name)?;
-        let unsupported = Owner::Group
-            .remove_unsupported(&mut group.extras.attributes)
-            .pop();
-        if existing.as_ref() != Some(&group) {
+        let unsupported = Owner::Group.remove_unsupported(&mut group.attributes).pop();
+        if existing.as_deref() != Some(&group) {
             check_group(&group)?;
             if existing.is_none() {
                 self.metadata
@@ -53,11 +51,11 @@ impl Catalog {
                 self.warn_if_edited(Kind::Group, name, batch);
             }
             if let Some(retry_topic) = self.metadata.expanded_retry_topic(&group) {
-                batch.set_topic(self.metadata.topics.with_current_extras(retry_topic));
+                batch.set_topic(retry_topic);
             }
             tracing::info!(group = name, "consumer group set by the catalog");
             let version = batch.next_groups_version();
-            batch.push(Change::Group(version, group));
+            batch.push(Change::Group(version, group.into()));
         }
         self.apply_modes(name, &entry, batch);
         unsupported.map_or_else(
@@ -98,7 +96,7 @@ impl Catalog {
         }
     }
 
-    fn entry_of_group(&self, group: &FullGroup) -> GroupEntry {
+    fn entry_of_group(&self, group: &SubscriptionGroupConfig) -> GroupEntry {
         let mut entry = GroupEntry {
             modes: self.log.tables().in_flight.modes_of(&group.group_name),
             ..GroupEntry::default()
@@ -109,14 +107,14 @@ impl Catalog {
 
     /// The group's catalog entry, or else its settings at this broker, or else the defaults.
     fn current_group(&self, content: &Content, name: &str) -> Result<GroupEntry, Refusal> {
-        let existing = || Some(self.entry_of_group(&self.metadata.groups.entry(name)?));
+        let existing = || Some(self.entry_of_group(self.metadata.groups.get(name)?.as_ref()));
         Ok(content.get(name)?.or_else(existing).unwrap_or_default())
     }
 
     /// Creates or updates groups. The attributes in `groups` are changes (`+key`, `-key`), not the complete list.
     pub(crate) async fn set_groups(
         &self,
-        groups: Vec<FullGroup>,
+        groups: Vec<SubscriptionGroupConfig>,
         requester: &dyn Requester,
     ) -> Result<PendingChange, Refusal> {
         groups.iter().try_for_each(check_group)?;
@@ -124,12 +122,12 @@ impl Catalog {
             self.metadata.check_new_groups(&groups)?;
             for mut group in groups.iter().cloned() {
                 let mut entry = self.current_group(content, &group.group_name)?;
-                let before = settings_of(&entry, &group.group_name)?.extras.attributes;
+                let before = settings_of(&entry, &group.group_name)?.attributes;
                 let changes = Owner::Group.without_redundant_removals(
-                    group.extras.attributes.as_ref(),
+                    group.attributes.as_ref(),
                     before.as_ref().unwrap_or(&BTreeMap::new()),
                 );
-                group.extras.attributes = Owner::Group.apply_changes(before, &changes)?;
+                group.attributes = Owner::Group.apply_changes(before, &changes)?;
                 entry.set_settings(&group);
                 edits.set(&group.group_name, &entry);
             }
@@ -196,7 +194,7 @@ impl Catalog {
     }
 }
 
-fn settings_of(entry: &GroupEntry, name: &str) -> Result<FullGroup, Refusal> {
+fn settings_of(entry: &GroupEntry, name: &str) -> Result<SubscriptionGroupConfig, Refusal> {
     let settings = entry.settings(name);
     settings.map_err(|error| {
         Refusal::error(format!(

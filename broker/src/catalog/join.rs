@@ -12,16 +12,12 @@
 //! unconsumed messages.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
-use std::path::PathBuf;
 
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::{GroupEntry, SetEntry, SetState, TopicEntry};
 use minimq_protocol::internal::catalog::map::{self, Entry, Opaque, Reason};
 use minimq_protocol::internal::catalog::sets::{CatalogMembership, Join, SetSettings};
 use minimq_protocol::internal::catalog::setting::{Kind, Setting};
-use minimq_store::StoreError;
-use minimq_store::backup::LEAVE_CATALOG;
 use minimq_store::internal::topics_with_offsets;
 
 use crate::base::{Refusal, may_block};
@@ -240,18 +236,10 @@ impl Catalog {
         outcome
     }
 
-    pub(super) fn restore_marker(&self) -> PathBuf {
-        self.config
-            .get()
-            .store
-            .store_path_root_dir
-            .join(LEAVE_CATALOG)
-    }
-
     /// Clears the local copy of the catalog after a restore, so that the set has to join like any other set with
     /// existing settings.
     pub(super) async fn leave_if_restored(&self) -> Result<(), Refusal> {
-        if !self.restore_marker().exists() {
+        if !self.replication.restore_marker().exists() {
             return Ok(());
         }
         let durability = self
@@ -268,28 +256,18 @@ impl Catalog {
             )
         })?;
         durability.wait(&self.log, self.log.end()).await?;
-        self.remove_restore_marker()
+        Ok(self.replication.remove_restore_marker()?)
     }
 
     /// Removes the fence from a restored store. A backup of a standby may contain the fence that was meant for the
     /// first site. A normal start clears the whole local copy, but `--restore-archive` runs earlier, and so has to
     /// remove the fence itself.
     pub(crate) fn drop_fence_if_restored(&self) -> Result<(), Refusal> {
-        if !(self.log.catch_up.is_fenced() && self.restore_marker().exists()) {
+        if !(self.log.catch_up.is_fenced() && self.replication.restore_marker().exists()) {
             return Ok(());
         }
         let removal = CatalogCopyEdit::Remove(Kind::Fence.key(""));
         self.log.journal.writer()?.write([Change::Catalog(removal)])
-    }
-
-    pub(super) fn remove_restore_marker(&self) -> Result<(), Refusal> {
-        let path = self.restore_marker();
-        match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(StoreError::io(path, "remove", error).into())
-            }
-            _ => Ok(()),
-        }
     }
 }
 

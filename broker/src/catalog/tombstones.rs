@@ -4,10 +4,8 @@
 //! A broker may learn of a deletion late. If the topic has messages that are newer than the tombstone, the broker keeps
 //! the topic and *closes* it instead: it removes the read and write permissions.
 
-use std::sync::Arc;
-
 use minimq_common::acl::internal::is_retry_or_dlq_topic;
-use minimq_protocol::body::FullTopic;
+use minimq_protocol::body::TopicConfig;
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::{DroppedMarks, MAX_TOMBSTONES, Mark};
 use minimq_protocol::internal::catalog::map::Entry;
@@ -94,12 +92,12 @@ impl Catalog {
             return Ok(());
         };
         let tombstone: Mark = entry.decode()?;
-        if let Some(existing) = self.metadata.topics.entry(topic) {
+        if let Some(existing) = self.metadata.topics.get(topic) {
             // No grace period for a recreated topic: a message from that period may belong to the new topic.
             let is_recreated = batch.content.entries.contains_key(&Kind::Topic.key(topic));
             let cutoff_ms = tombstone.at_ms + if is_recreated { 0 } else { GRACE_MS };
             if let Err(refusal) = self.check_no_messages_after(topic, cutoff_ms) {
-                close_topic(existing, batch);
+                close_topic(&existing, batch);
                 return Err(refusal);
             }
         } else if self.store.queues().of_topic(topic).is_empty()
@@ -194,10 +192,12 @@ impl Catalog {
 
 /// Retry and dead-letter topics are not closed, because the catalog does not hold their permissions, and so could not
 /// restore them.
-fn close_topic(mut topic: FullTopic, batch: &mut Batch<'_>) {
+fn close_topic(topic: &TopicConfig, batch: &mut Batch<'_>) {
     if topic.perm != 0 && !is_retry_or_dlq_topic(&topic.topic_name) {
-        Arc::make_mut(&mut topic.base).perm = 0;
-        batch.set_topic(topic);
+        batch.set_topic(TopicConfig {
+            perm: 0,
+            ..topic.clone()
+        });
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use minimq_common::acl::internal::{AccessLevel, Rights, is_retry_or_dlq_topic};
-use minimq_protocol::body::{FullTopic, TopicExtras};
+use minimq_protocol::body::TopicConfig;
 use minimq_protocol::internal::attributes::{Owner, RESERVE_TIME};
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::{Placement, SetEntry, SetState, TopicEntry};
@@ -33,7 +33,7 @@ impl Catalog {
     /// is skipped, and the returned remark says so.
     pub(crate) async fn set_topics(
         &self,
-        topics: Vec<FullTopic>,
+        topics: Vec<TopicConfig>,
         sets: Option<Vec<String>>,
         requester: &dyn Requester,
     ) -> Result<(Option<String>, PendingChange), Refusal> {
@@ -58,7 +58,7 @@ impl Catalog {
                 let name = &topic.topic_name;
                 // `existing` is `None` only for a new topic.
                 let existing = catalog_entry
-                    .or_else(|| Some(self.entry_of_topic(&self.metadata.topics.entry(name)?)))
+                    .or_else(|| Some(self.entry_of_topic(self.metadata.topics.get(name)?.as_ref())))
                     .or_else(|| {
                         auto_created_elsewhere
                             .contains(name)
@@ -87,7 +87,7 @@ impl Catalog {
         let retry_and_dlq_topics = topics
             .into_iter()
             .filter(|topic| targets_this_set && is_retry_or_dlq_topic(&topic.topic_name));
-        let retry_and_dlq_topics: Vec<FullTopic> = retry_and_dlq_topics
+        let retry_and_dlq_topics: Vec<TopicConfig> = retry_and_dlq_topics
             .map(|topic| self.with_catalog_attributes(topic))
             .collect();
         if retry_and_dlq_topics.is_empty() {
@@ -109,18 +109,14 @@ impl Catalog {
     /// looking new. So routes are queried only if the request changes the retention and the requester lacks that right.
     async fn find_auto_created_topics(
         &self,
-        topics: &[FullTopic],
+        topics: &[TopicConfig],
         rights: &Rights,
     ) -> BTreeSet<String> {
         let servers = name_servers_of(&self.config.get());
         let mut routed = BTreeSet::new();
         for topic in topics {
             let name = &topic.topic_name;
-            let alters_retention = topic
-                .extras
-                .attributes
-                .as_ref()
-                .is_some_and(changes_retention);
+            let alters_retention = topic.attributes.as_ref().is_some_and(changes_retention);
             if !alters_retention
                 || self.local_copy().contains(Kind::Topic, name)
                 || rights.allows([AccessLevel::Delete.on_topic(name)])
@@ -143,7 +139,7 @@ impl Catalog {
     }
 
     /// Refuses to remove queues with unread messages, or to exceed this broker's limit of topics.
-    pub(crate) fn check_placements(&self, topics: &[FullTopic]) -> Result<(), Refusal> {
+    pub(crate) fn check_placements(&self, topics: &[TopicConfig]) -> Result<(), Refusal> {
         for topic in topics {
             self.positions
                 .check_queue_reduction(&topic.topic_name, topic.read_queue_nums)?;
@@ -158,17 +154,17 @@ impl Catalog {
     fn updated_entry(
         &self,
         existing: Option<TopicEntry>,
-        requested: &FullTopic,
+        requested: &TopicConfig,
         rights: &Rights,
     ) -> Result<TopicEntry, Refusal> {
         let name = &requested.topic_name;
         let exists = existing.is_some();
         let mut entry = existing.unwrap_or_default();
         let changes = Owner::Topic
-            .without_redundant_removals(requested.extras.attributes.as_ref(), &entry.attributes);
-        let before = FullTopic {
-            extras: extras_of(&entry),
-            base: requested.base.clone(),
+            .without_redundant_removals(requested.attributes.as_ref(), &entry.attributes);
+        let before = TopicConfig {
+            attributes: Some(entry.attributes.clone()),
+            ..requested.clone()
         };
         let mut after = before.clone();
         change_attributes(&mut after, &changes)?;
@@ -180,9 +176,9 @@ impl Catalog {
             // A shorter retention deletes messages, so it needs an extra right. The topic may exist only at other sets,
             // so the old retention comes from the catalog entry. The recorded retention counts instead if it is longer.
             let old_hours = tables
-                .configured_retention_hours(&config, &before)
+                .promised_hours(&config, &before)
                 .max(tables.recorded_retention_hours(name));
-            let new_hours = tables.configured_retention_hours(&config, &after);
+            let new_hours = tables.promised_hours(&config, &after);
             if exists && new_hours < old_hours {
                 RetentionReduction {
                     topic: name.clone(),
@@ -192,7 +188,7 @@ impl Catalog {
                 .require_delete_right(rights)?;
             }
         }
-        entry.attributes = after.extras.attributes.unwrap_or_default();
+        entry.attributes = after.attributes.unwrap_or_default();
         Ok(entry)
     }
 
@@ -201,7 +197,7 @@ impl Catalog {
     fn set_placements(
         &self,
         entry: &mut TopicEntry,
-        requested: &FullTopic,
+        requested: &TopicConfig,
         sets: Option<&[String]>,
         content: &Content,
     ) -> Result<Option<String>, Refusal> {
@@ -252,7 +248,7 @@ impl Catalog {
     fn refuse_copied_zero_write_queues(
         &self,
         entry: &TopicEntry,
-        requested: &FullTopic,
+        requested: &TopicConfig,
         content: &Content,
     ) -> Result<(), Refusal> {
         let is_inactive = |set: &String| {
@@ -282,7 +278,7 @@ impl Catalog {
     }
 
     /// Adds the attributes of the topic's catalog entry to an update of the local table.
-    fn with_catalog_attributes(&self, mut topic: FullTopic) -> FullTopic {
+    fn with_catalog_attributes(&self, mut topic: TopicConfig) -> TopicConfig {
         let entry: TopicEntry = self.local_copy().get(&topic.topic_name).unwrap_or_default();
         let catalog_attributes = entry
             .attributes
@@ -293,14 +289,12 @@ impl Catalog {
         let existing = self
             .metadata
             .topics
-            .entry(&topic.topic_name)
-            .and_then(|existing| existing.extras.attributes);
-        let mut attribute_changes = Owner::Topic.without_redundant_removals(
-            topic.extras.attributes.as_ref(),
-            &existing.unwrap_or_default(),
-        );
+            .get(&topic.topic_name)
+            .and_then(|existing| existing.attributes.clone());
+        let mut attribute_changes = Owner::Topic
+            .without_redundant_removals(topic.attributes.as_ref(), &existing.unwrap_or_default());
         attribute_changes.extend(catalog_attributes);
-        topic.extras.attributes = Some(attribute_changes);
+        topic.attributes = Some(attribute_changes);
         topic
     }
 
@@ -367,7 +361,7 @@ impl Catalog {
         let edit = |content: &Content, edits: &mut Edits| {
             for (name, hours) in &hours {
                 if let Some(mut entry) = content.get::<TopicEntry>(name)?
-                    && RESERVE_TIME.number_in(&extras_of(&entry).attributes) < Some(*hours)
+                    && RESERVE_TIME.number_in(&Some(entry.attributes.clone())) < Some(*hours)
                 {
                     entry
                         .attributes
@@ -382,21 +376,15 @@ impl Catalog {
 
     /// The topics whose retention is longer here than in their catalog entries, with the local hours.
     pub(crate) fn longer_local_retentions(&self) -> BTreeMap<String, i64> {
-        let longer = |(name, topic): (String, FullTopic)| {
+        let longer = |(name, topic): (String, TopicConfig)| {
             let hours = topic_retention_hours(&topic)?;
-            let catalog_hours =
-                RESERVE_TIME.number_in(&extras_of(&self.local_copy().get(&name)?).attributes);
+            let entry: TopicEntry = self.local_copy().get(&name)?;
+            let catalog_hours = RESERVE_TIME.number_in(&Some(entry.attributes));
             (catalog_hours < Some(hours)).then_some((name, hours))
         };
         let (_, topics) = self.metadata.topics.entries();
         topics.into_iter().filter_map(longer).collect()
     }
-}
-
-fn extras_of(entry: &TopicEntry) -> TopicExtras {
-    let mut extras = TopicExtras::default();
-    extras.attributes = Some(entry.attributes.clone());
-    extras
 }
 
 /// Cancels an unfinished resize. Fails if the resize has paused sends to the topic. Otherwise it only waits to lower

@@ -4,10 +4,8 @@
 //! If this set has a topic whose entry does not list the set, `apply_topic` keeps the local placement and notes the
 //! topic in `batch.unplaced`. Later, `add_unlisted_placement` adds that placement to the catalog.
 
-use std::sync::Arc;
-
 use minimq_common::acl::internal::is_retry_or_dlq_topic;
-use minimq_protocol::body::{FullTopic, TopicConfig, TopicFilterType};
+use minimq_protocol::body::{TopicConfig, TopicFilterType};
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::{Placement, SetState, TopicEntry};
 use minimq_protocol::internal::catalog::map::Entry;
@@ -37,7 +35,7 @@ impl Catalog {
             return Err(Refusal::error(why));
         }
         let entry: TopicEntry = entry.decode()?;
-        let existing = self.metadata.topics.entry(name);
+        let existing = self.metadata.topics.get(name);
         if self.unlisted_placement(name, &entry).is_some() {
             batch.unplaced.insert(name.to_owned());
         }
@@ -50,24 +48,23 @@ impl Catalog {
             // This retry or dead-letter topic does not exist here yet, but may be auto-created at any time. Validate
             // its attributes now, on a throwaway configuration.
             (None, None) if is_retry_or_dlq_topic(name) => {
-                return self.metadata.set_supported_attributes(
-                    &mut TopicConfig::new(name).into(),
-                    entry.attributes,
-                );
+                return self
+                    .metadata
+                    .set_supported_attributes(&mut TopicConfig::new(name), entry.attributes);
             }
             (None, None) => return Ok(()),
         };
         let mut topic = existing
-            .clone()
-            .unwrap_or_else(|| TopicConfig::new(name).into());
+            .as_deref()
+            .cloned()
+            .unwrap_or_else(|| TopicConfig::new(name));
         // The next two calls each apply as much as they can. Their errors are returned only after the topic is written.
-        let placement_result =
-            self.apply_placement(Arc::make_mut(&mut topic.base), placement, &entry);
+        let placement_result = self.apply_placement(&mut topic, placement, &entry);
         let attributes_result = self
             .metadata
             .set_supported_attributes(&mut topic, entry.attributes);
-        if existing.as_ref() != Some(&topic) {
-            self.write_topic(existing.as_ref(), topic, batch)?;
+        if existing.as_deref() != Some(&topic) {
+            self.write_topic(existing.as_deref(), topic, batch)?;
         }
         placement_result
             .and(attributes_result)
@@ -133,8 +130,8 @@ impl Catalog {
 
     fn write_topic(
         &self,
-        existing: Option<&FullTopic>,
-        topic: FullTopic,
+        existing: Option<&TopicConfig>,
+        topic: TopicConfig,
         batch: &mut Batch<'_>,
     ) -> Result<(), Refusal> {
         let name = topic.topic_name.as_str();
@@ -187,10 +184,7 @@ impl Catalog {
         {
             return None;
         }
-        let placement = self
-            .metadata
-            .topics
-            .with_entry(name, |existing| Placement::of(existing))?;
+        let placement = self.metadata.topics.with_entry(name, Placement::of)?;
         let awaits_deletion = self.why_pending(&Kind::Mark.key(name)).is_some();
         (placement != Placement::NONE && !self.is_retired() && !awaits_deletion)
             .then_some(placement)
@@ -225,10 +219,10 @@ impl Catalog {
     }
 
     /// Builds a catalog entry for a local topic, with this set as its only placement.
-    pub(super) fn entry_of_topic(&self, topic: &FullTopic) -> TopicEntry {
+    pub(super) fn entry_of_topic(&self, topic: &TopicConfig) -> TopicEntry {
         let (name, set) = (&topic.topic_name, &self.identity.name);
         let mut entry = TopicEntry {
-            attributes: topic.extras.attributes.clone().unwrap_or_default(),
+            attributes: topic.attributes.clone().unwrap_or_default(),
             ..TopicEntry::default()
         };
         if is_retry_or_dlq_topic(name) {

@@ -38,7 +38,7 @@ impl Catalog {
             Some(users) if CatalogUsers::last_change(catalog).is_some() => users.apply_catalog(catalog),
             None if catalog.of_kind(Kind::User).next().is_some() => Err(
                 "the cluster has users, which this broker ignores: give `minimq node` its --key, or set \
-                 authenticationEnabled=true and authorizationEnabled=true".to_owned(),
+                 authenticationEnabled=true".to_owned(),
             ),
             _ => Ok(()),
         }

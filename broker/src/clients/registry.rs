@@ -5,9 +5,10 @@
 //! Its memory is limited: a `Charge` counts an entry's bytes towards `maxSubscriptionBytes` until it is dropped.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
 
 use minimq_common::acl::internal::Rights;
 use minimq_common::internal::{ByteCount, Charge};
@@ -15,17 +16,17 @@ use minimq_protocol::Language;
 use minimq_protocol::body::{
     ConsumeFromWhere, ConsumeType, ConsumerData, HeartbeatData, MessageModel, SubscriptionData,
 };
-use minimq_protocol::internal::Mismatch;
-use minimq_protocol::subscription::is_tag_type;
 use minimq_remoting::Connection;
 
 use crate::base::{Refusal, RwLock, rank};
 
+use super::filters_in_use::{FilterUser, FiltersInUse, Reason, Use};
 use super::subscription::{ENTRY_BYTES, Subscription};
 
 const EXPIRY_MS: i64 = 120_000;
-/// Maximum number of topics that are reported for a member whose subscriptions differ from its group's.
-const MAX_DIFFERING_TOPICS: usize = 16;
+/// How long a member's filter still counts after its connection has closed, in a group whose filters differ. A client
+/// that reconnects sends its next heartbeat within 30 s.
+const RECONNECT_MS: i64 = 35_000;
 
 /// One client's connection in a group.
 #[derive(Debug, Clone)]
@@ -49,37 +50,35 @@ pub struct Member {
     /// Whether the broker can send requests to the client. False for a gRPC client if its proxy has no open stream to
     /// it.
     pub(crate) accepts_requests: bool,
-    /// This member's own subscriptions, which may differ from its group's.
-    pub(crate) topics: Arc<[MemberTopic]>,
-}
-
-/// One member's subscription to a topic, reduced to what a comparison with other members needs.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct MemberTopic {
-    pub(crate) name: String,
-    /// A hash of the expression. Neither spaces nor the order of tags change it.
-    filter_hash: u64,
-}
-
-impl MemberTopic {
-    pub(crate) fn of(subscription: &SubscriptionData) -> Self {
-        let expression = subscription.sub_string.trim();
-        let mut hasher = DefaultHasher::new();
-        if !is_tag_type(Some(&subscription.expression_type)) {
-            String::from_iter(expression.split_whitespace()).hash(&mut hasher);
-        } else if !matches!(expression, "" | "*") {
-            BTreeSet::from_iter(expression.split("||").map(str::trim)).hash(&mut hasher);
-        }
-        Self {
-            name: subscription.topic.clone(),
-            filter_hash: hasher.finish(),
-        }
-    }
+    /// This member's own topics, which may differ from its group's.
+    pub(crate) topics: Arc<BTreeSet<String>>,
+    /// Whether it is a consumer in pull mode.
+    pub(crate) pulls: bool,
 }
 
 impl Member {
-    fn topic(&self, name: &str) -> Option<&MemberTopic> {
-        self.topics.iter().find(|topic| topic.name == name)
+    /// This client as a member of the consumer group that `data` describes.
+    pub(crate) fn as_consumer(&self, data: &ConsumerData) -> Self {
+        let topics = data.subscription_data_set.iter();
+        Self {
+            topics: Arc::new(topics.map(|data| data.topic.clone()).collect()),
+            pulls: !self.is_behind_proxy() && data.consume_type != Some(ConsumeType::ConsumePop),
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn subscribes_to(&self, topic: &str) -> bool {
+        self.topics.contains(topic)
+    }
+
+    /// Whether a subscription in its heartbeat tells its filter. If not, its requests do.
+    fn tells_filter(&self, group: &ConsumerData, subscription: &SubscriptionData) -> bool {
+        // All HTTP workers of an address are one member, whose heartbeat has only the filter that came last.
+        let is_http = self.is_behind_proxy() && self.language == Language::Http;
+        // Java's `DefaultMQPullConsumer` names each topic with `*` and version 0.
+        let is_placeholder = group.consume_type == Some(ConsumeType::ConsumeActively)
+            && subscription.sub_version == 0;
+        !is_http && !is_placeholder
     }
 
     fn is_behind_proxy(&self) -> bool {
@@ -101,12 +100,12 @@ impl Member {
 }
 
 #[derive(Debug, Default)]
-struct ConsumerGroup {
-    consume_type: Option<ConsumeType>,
+pub(super) struct ConsumerGroup {
+    pub(super) consume_type: Option<ConsumeType>,
     model: Option<MessageModel>,
     from_where: Option<ConsumeFromWhere>,
     subscriptions: BTreeMap<String, Arc<Subscription>>,
-    members: HashMap<u64, Member>,
+    pub(super) members: HashMap<u64, Member>,
     /// The memory of each member's `topics`.
     topic_list_charges: HashMap<u64, Charge>,
     /// The offsets that [`ClientRegistry::begins`] has recorded, by topic and queue id.
@@ -129,8 +128,12 @@ pub struct GroupView {
 }
 
 #[derive(Debug, Default)]
-struct Tables {
-    consumers: HashMap<String, ConsumerGroup>,
+pub(super) struct Tables {
+    pub(super) consumers: HashMap<String, ConsumerGroup>,
+    /// Apart from `consumers`, because a filter can count while its group has no member.
+    pub(super) filters: FiltersInUse,
+    /// Group → the times of the first and the last review that found its subscriptions to differ.
+    pub(super) mismatch_seen_ms: HashMap<String, Range<i64>>,
     producers: HashMap<String, HashMap<u64, Member>>,
     /// For request-reply messaging: client id → the producer that has named this id in a heartbeat.
     producer_clients: HashMap<Arc<str>, Member>,
@@ -140,7 +143,7 @@ struct Tables {
     requester_by_connection: HashMap<u64, Arc<str>>,
     /// Connection → the names of its groups, each with the charge for that membership.
     groups_of: HashMap<u64, HashMap<String, Charge>>,
-    bytes: ByteCount,
+    pub(super) bytes: ByteCount,
 }
 
 /// Where a member of a consumer group keeps its offsets.
@@ -164,8 +167,8 @@ struct Requester {
 pub struct Changed {
     /// Members or topics have changed, so the group must be notified.
     pub membership: bool,
-    /// The member has joined or resubscribed, and its subscriptions differ from another member's. Only one other member
-    /// is compared, so this can miss a difference in a group that was already inconsistent.
+    /// The member has joined or resubscribed, and its subscriptions differ from another member's. Its topics are
+    /// compared with those of only one member, so this can miss a difference in a group that already had one.
     pub mixed: bool,
     /// The group already has a member with the same client id at another IP address.
     pub duplicate_id: bool,
@@ -174,7 +177,9 @@ pub struct Changed {
 /// All clients.
 #[derive(Debug, Default)]
 pub struct ClientRegistry {
-    tables: RwLock<Tables, { rank::TABLE }>,
+    pub(super) tables: RwLock<Tables, { rank::TABLE }>,
+    /// When this broker was last seen to be a slave. 0 if it never was.
+    pub(super) last_slave_ms: AtomicI64,
 }
 
 impl ClientRegistry {
@@ -204,28 +209,30 @@ impl ClientRegistry {
             .filter(is_new)
             .map(|group| member_bytes(group))
             .sum();
-        // A known subscription is replaced only by one with a higher `sub_version`.
         for consumer in &data.consumer_data_set {
             let group = tables.consumers.get(&consumer.group_name);
             let list_charge = group.and_then(|group| group.topic_list_charges.get(&connection));
             added +=
                 topic_list_bytes(consumer).saturating_sub(list_charge.map_or(0, Charge::bytes));
             for requested in &consumer.subscription_data_set {
-                added += match group.and_then(|group| group.subscriptions.get(&requested.topic)) {
-                    Some(known) if known.data.sub_version >= requested.sub_version => 0,
-                    Some(known) => {
-                        Subscription::bytes_for(requested).saturating_sub(known.charge.bytes())
-                    }
-                    None => Subscription::bytes_for(requested),
-                };
+                let names = (&*consumer.group_name, &*requested.topic);
+                let own = tables.filters.of_member(names, connection);
+                if own.is_some_and(|(_, version)| version >= requested.sub_version) {
+                    continue;
+                }
+                let replaced = group.and_then(|group| {
+                    let known = group.subscriptions.get(&requested.topic)?;
+                    let is_only_member = group.members.keys().all(|id| *id == connection);
+                    (is_only_member || known.has_expression_of(requested)).then_some(known)
+                });
+                added += Subscription::bytes_for(requested)
+                    .saturating_sub(replaced.map_or(0, |known| known.charge.bytes()));
             }
         }
         if added == 0 || (tables.bytes.get() + added) as u64 <= limit {
             return Ok(());
         }
-        Err(Refusal::error(format!(
-            "the members of groups and their subscriptions would take more than {limit} bytes (maxSubscriptionBytes)"
-        )))
+        Err(subscription_limit_refusal(limit))
     }
 
     /// Adds or refreshes a consumer group's member from a heartbeat, and updates the group's subscriptions.
@@ -234,7 +241,10 @@ impl ClientRegistry {
         let connection_id = member.connection.id();
         tables.join(&data.group_name, connection_id);
         let bytes = tables.bytes.clone();
-        let group = tables.consumers.entry(data.group_name.clone()).or_default();
+        let Tables {
+            consumers, filters, ..
+        } = &mut *tables;
+        let group = consumers.entry(data.group_name.clone()).or_default();
         let mut changed = Changed::default();
         group.consume_type = data.consume_type;
         group.model = data.message_model;
@@ -249,8 +259,16 @@ impl ClientRegistry {
             .members
             .get(&connection_id)
             .is_none_or(|before| before.topics != member.topics);
-        changed.mixed = topics_changed && group.disagrees_with(&member);
-        changed.membership = group.members.insert(connection_id, member).is_none();
+        changed.mixed = topics_changed && group.has_other_topics_than(&member);
+        changed.membership = group
+            .members
+            .insert(connection_id, member.clone())
+            .is_none();
+        if topics_changed && !changed.membership {
+            filters.remove(&data.group_name, connection_id, |topic| {
+                !member.subscribes_to(topic)
+            });
+        }
         group
             .topic_list_charges
             .insert(connection_id, bytes.charge(topic_list_bytes(data)));
@@ -276,7 +294,12 @@ impl ClientRegistry {
                         .insert(requested.topic.clone(), subscription);
                 }
             }
+            if member.tells_filter(data, requested) {
+                let name = &data.group_name;
+                changed.mixed |= group.record_filter(filters, name, &member, requested, &bytes);
+            }
         }
+        changed.mixed &= group.model != Some(MessageModel::Broadcasting);
         changed.membership |= group.remove_unused_subscriptions(data);
         changed
     }
@@ -313,11 +336,13 @@ impl ClientRegistry {
 
     /// Removes a connection from a consumer group. Returns whether it was a member.
     pub fn unregister_consumer(&self, group: &str, connection: &Connection) -> bool {
-        self.tables.write().remove_consumer(group, connection.id())
+        let mut tables = self.tables.write();
+        tables.filters.remove(group, connection.id(), |_| true);
+        tables.remove_consumer(group, connection.id())
     }
 
     /// Removes a closed connection from all groups. Returns the consumer groups that it belonged to.
-    pub fn connection_closed(&self, connection: &Connection) -> Vec<String> {
+    pub fn connection_closed(&self, connection: &Connection, now_ms: i64) -> Vec<String> {
         let mut tables = self.tables.write();
         tables.forget_requester(connection.id());
         let groups = tables
@@ -328,6 +353,7 @@ impl ClientRegistry {
         groups
             .into_keys()
             .filter(|group| {
+                tables.filters.disconnect(group, id, now_ms + RECONNECT_MS);
                 tables.remove_producer(group, id);
                 tables.remove_consumer(group, id)
             })
@@ -351,6 +377,7 @@ impl ClientRegistry {
             );
         }
         for (group, connection) in &silent {
+            tables.filters.remove(group, connection.id(), |_| true);
             tables.remove_producer(group, connection.id());
             tables.remove_consumer(group, connection.id());
         }
@@ -400,10 +427,18 @@ impl ClientRegistry {
         self.tables.read().consumers.get(group)?.from_where
     }
 
-    pub(crate) fn broadcasts(&self, group: &str) -> bool {
+    /// Whether the members are push consumers of RocketMQ's clients or SDKs, or of the client crate in pull mode.
+    pub(crate) fn pushes(&self, group: &str) -> bool {
         let tables = self.tables.read();
-        let model = tables.consumers.get(group).and_then(|group| group.model);
-        model == Some(MessageModel::Broadcasting)
+        let consume_type = tables
+            .consumers
+            .get(group)
+            .and_then(|group| group.consume_type);
+        consume_type == Some(ConsumeType::ConsumePassively)
+    }
+
+    pub(crate) fn broadcasts(&self, group: &str) -> bool {
+        self.tables.read().broadcasts(group)
     }
 
     /// Like [`Self::subscribes`], but false for a broadcasting group, whose members keep their own offsets.
@@ -535,30 +570,6 @@ impl ClientRegistry {
     pub fn consumer_groups(&self) -> Vec<String> {
         self.tables.read().consumers.keys().cloned().collect()
     }
-
-    /// Whether the members of a group disagree about a topic: they use different filters, or only some of them
-    /// subscribe to it.
-    pub(crate) fn mismatch(&self, group: &str, topic: &str) -> Option<Mismatch> {
-        let tables = self.tables.read();
-        let members = tables.consumers.get(group)?.members.values();
-        // `None` stands for members that do not subscribe to the topic.
-        let filters = BTreeSet::from_iter(members.map(|member| member.topic(topic)));
-        if filters.iter().flatten().count() > 1 {
-            Some(Mismatch::Filters)
-        } else {
-            (filters.len() > 1).then_some(Mismatch::Topics)
-        }
-    }
-
-    /// Groups whose members differ in their subscriptions: group → (client id, topics that differ).
-    pub fn mixed(&self) -> BTreeMap<String, Vec<(String, Vec<String>)>> {
-        let tables = self.tables.read();
-        let groups = tables
-            .consumers
-            .iter()
-            .map(|(name, group)| (name.clone(), group.differing_members()));
-        groups.filter(|(_, members)| !members.is_empty()).collect()
-    }
 }
 
 /// Methods that are kept for API compatibility. The broker itself does not call them.
@@ -606,7 +617,7 @@ impl ConsumerGroup {
             return false;
         }
         for topic in self.members.values().flat_map(|member| &*member.topics) {
-            unused.remove(&topic.name);
+            unused.remove(topic);
         }
         let unused = Vec::from_iter(unused.into_iter().cloned());
         for topic in &unused {
@@ -615,45 +626,60 @@ impl ConsumerGroup {
         !unused.is_empty()
     }
 
-    /// Whether `member` subscribes differently from the rest of the group. Compares with just one other member, so that
-    /// the cost does not grow with the group. Differences among the others were detected earlier.
-    fn disagrees_with(&self, member: &Member) -> bool {
+    /// Compares `member` with just one other member, so that the cost does not grow with the group. Differences among
+    /// the others were detected earlier.
+    fn has_other_topics_than(&self, member: &Member) -> bool {
         let mut members = self.members.values();
         let other = members.find(|other| other.connection.id() != member.connection.id());
-        other.is_some_and(|other| {
-            BTreeSet::from_iter(&*other.topics) != BTreeSet::from_iter(&*member.topics)
-        })
+        other.is_some_and(|other| other.loses_queues_to(member) || member.loses_queues_to(other))
     }
 
-    /// The topics to which not all members subscribe with the same filter.
-    fn disputed_topics(&self) -> BTreeSet<&str> {
-        let mut subscribers = BTreeMap::<&MemberTopic, usize>::new();
-        for member in self.members.values() {
-            for topic in BTreeSet::from_iter(&*member.topics) {
-                *subscribers.entry(topic).or_default() += 1;
-            }
-        }
-        subscribers.retain(|_, count| *count < self.members.len());
-        subscribers.into_keys().map(|topic| &*topic.name).collect()
-    }
-
-    /// The members whose subscriptions differ from the group's current ones, as (client id, differing topics).
-    fn differing_members(&self) -> Vec<(String, Vec<String>)> {
-        let disputed = self.disputed_topics();
-        let members = self.members.values().filter_map(|member| {
-            let differs = |topic: &&&str| {
-                let group_topic = self
-                    .subscriptions
-                    .get(**topic)
-                    .map(|known| MemberTopic::of(&known.data));
-                member.topic(topic) != group_topic.as_ref()
+    /// Records the filter in a member's heartbeat, unless the member has sent a newer one. Returns whether the filter
+    /// is new to the group, and is not its only one for the topic.
+    fn record_filter(
+        &mut self,
+        filters: &mut FiltersInUse,
+        name: &str,
+        member: &Member,
+        requested: &SubscriptionData,
+        bytes: &ByteCount,
+    ) -> bool {
+        let (topic, version) = (&*requested.topic, requested.sub_version);
+        let Some(of_group) = self.subscriptions.get_mut(topic) else {
+            return false;
+        };
+        let (connection, count) = (member.connection.id(), filters.of(name, topic).len());
+        let own = filters.of_member((name, topic), connection);
+        if own.is_none_or(|(_, known)| known < version) {
+            let subscription = match of_group.has_expression_of(requested) {
+                true => of_group.clone(),
+                false => Arc::new(Subscription::new(requested.clone(), bytes)),
             };
-            let topics = disputed.iter().filter(differs).take(MAX_DIFFERING_TOPICS);
-            let topics = Vec::from_iter(topics.map(|&topic| topic.to_owned()));
-            (!topics.is_empty()).then(|| (member.client_id.to_string(), topics))
-        });
-        members.collect()
+            let used = Use {
+                client_id: member.client_id.clone(),
+                reason: Reason::Member { version },
+            };
+            filters.add(name, subscription, FilterUser::Consumer(connection), used);
+        }
+        // The member with the highest version may have left. Tools must not go on showing its filter as the group's.
+        if let [only] = filters.of(name, topic)
+            && only.subscription.has_expression_of(requested)
+            && !only.subscription.selects_like(of_group)
+        {
+            let data = SubscriptionData {
+                sub_version: of_group.data.sub_version,
+                ..requested.clone()
+            };
+            *of_group = Arc::new(Subscription::new(data, bytes));
+        }
+        filters.of(name, topic).len() > count.max(1)
     }
+}
+
+pub(super) fn subscription_limit_refusal(limit: u64) -> Refusal {
+    Refusal::error(format!(
+        "the members of groups and their subscriptions would take more than {limit} bytes (maxSubscriptionBytes)"
+    ))
 }
 
 fn member_bytes(group: &str) -> usize {
@@ -663,11 +689,21 @@ fn member_bytes(group: &str) -> usize {
 fn topic_list_bytes(data: &ConsumerData) -> usize {
     let subscriptions = data.subscription_data_set.iter();
     subscriptions
-        .map(|subscription| size_of::<MemberTopic>() + subscription.topic.len())
+        .map(|subscription| size_of::<(String, FilterUser, Use)>() + subscription.topic.len())
         .sum()
 }
 
 impl Tables {
+    pub(super) fn broadcasts(&self, group: &str) -> bool {
+        let model = self.consumers.get(group).and_then(|group| group.model);
+        model == Some(MessageModel::Broadcasting)
+    }
+
+    pub(super) fn is_member(&self, group: &str, connection: u64) -> bool {
+        let group = self.consumers.get(group);
+        group.is_some_and(|group| group.members.contains_key(&connection))
+    }
+
     fn join(&mut self, group: &str, connection: u64) {
         let groups = self.groups_of.entry(connection).or_default();
         groups

@@ -1,10 +1,13 @@
 //! A consumer group's subscription to a topic, with its tag or SQL expression compiled into a filter.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use minimq_common::internal::{ByteCount, Charge};
 use minimq_protocol::body::SubscriptionData;
 use minimq_protocol::code::response;
+use minimq_protocol::hash::java_string_hash;
+use minimq_protocol::properties::{Properties, name as property};
 use minimq_protocol::subscription::is_tag_type;
 
 use crate::base::Refusal;
@@ -74,6 +77,60 @@ impl Subscription {
     /// Whether the subscription filters by tags, and not by SQL.
     pub fn is_tag(&self) -> bool {
         is_tag_type(Some(&self.data.expression_type))
+    }
+
+    pub(super) fn has_expression(&self, expression_type: Option<&str>, text: &str) -> bool {
+        self.is_tag() == is_tag_type(expression_type) && self.data.sub_string == text
+    }
+
+    pub(super) fn has_expression_of(&self, data: &SubscriptionData) -> bool {
+        self.data.class_filter_mode == data.class_filter_mode
+            && self.has_expression(Some(&data.expression_type), &data.sub_string)
+    }
+
+    /// Whether the filters are the same, apart from spaces and the order of tags.
+    pub(super) fn selects_like(&self, other: &Self) -> bool {
+        use PullFilter::{All, Sql, Tags};
+        std::ptr::eq(self, other)
+            || self.has_expression_of(&other.data)
+            || match (self.filter.as_deref(), other.filter.as_deref()) {
+                (Some(All), Some(All)) => self.is_evaluated_here() && other.is_evaluated_here(),
+                (Some(Tags(codes)), Some(Tags(other_codes))) => {
+                    codes == other_codes
+                        && BTreeSet::from_iter(self.tags()) == BTreeSet::from_iter(other.tags())
+                }
+                (Some(Sql(selector)), Some(Sql(other_selector))) => selector == other_selector,
+                _ => false,
+            }
+    }
+
+    /// False for an uploaded filter, and for an invalid expression.
+    pub(super) fn is_evaluated_here(&self) -> bool {
+        !self.data.class_filter_mode && self.filter.is_some()
+    }
+
+    /// Whether the broker passes every message to this subscriber.
+    pub(super) fn takes_all(&self) -> bool {
+        matches!(self.filter.as_deref(), Some(PullFilter::All))
+    }
+
+    /// Unlike a `PullFilter`, compares a tag itself, as the client will.
+    pub(super) fn takes(&self, message: Properties<'_>) -> bool {
+        match self.filter.as_deref() {
+            None => false,
+            Some(PullFilter::All) => true,
+            Some(PullFilter::Sql(selector)) => selector.matches_properties(message),
+            Some(by_hash @ PullFilter::Tags(_)) => message.get(property::TAGS).is_some_and(|tag| {
+                by_hash.may_match(java_string_hash(tag).into()) && self.tags().any(|own| own == tag)
+            }),
+        }
+    }
+
+    fn tags(&self) -> impl Iterator<Item = &str> {
+        let pieces = self.data.sub_string.split("||");
+        pieces
+            .map(|piece| piece.trim_matches(|character| character <= ' '))
+            .filter(|tag| !tag.is_empty())
     }
 }
 

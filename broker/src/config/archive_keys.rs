@@ -38,9 +38,9 @@ minimq_common::config! {
         /// Expired segments stay in the archive until a master has run for this long, ms. `mqadmin archiveRecover` can
         /// bring their messages back meanwhile. A purge does not wait.
         grace_ms: i64 = 86_400_000, "archiveGraceMillis", mutable, range(0..=31_536_000_000);
-        /// Dead letters are kept for at least this many hours, unless their topic has a `reserve.time`. More than
-        /// `fileReservedTime` needs `archiveLocation`. Only `updateBrokerConfig` with a value above 0 shortens the time
-        /// of archived dead letters.
+        /// Dead letters expire after at least this many hours, unless their topic has a `reserve.time`. With 0, they
+        /// stay until they are replayed or discarded. Archived dead letters keep their time until a request sets
+        /// another one above 0.
         dead_letter_hours: i64 = 0, "deadLetterReserveTime", mutable, range(0..=1_000_000);
     }
 }
@@ -57,12 +57,8 @@ impl BrokerConfig {
     pub(crate) fn check_archive_keys(&self) -> Result<(), String> {
         if let Some(location) = self.archive.configured_location() {
             Location::parse(location).map_err(|error| format!("archiveLocation: {error}"))?;
-            return Ok(());
         }
-        self.check_retention_without_archive(
-            "deadLetterReserveTime",
-            self.archive.dead_letter_hours,
-        )
+        Ok(())
     }
 
     /// Refuses a retention time above `fileReservedTime`, which a broker without an archive cannot provide. `what`

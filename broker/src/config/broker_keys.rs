@@ -1,5 +1,8 @@
-//! The broker's configuration keys from `BrokerConfig` of RocketMQ 4.9.8, with RocketMQ's names and defaults. Two
-//! defaults differ: `enablePropertyFilter` (SQL filters) and `coldDataFlowControlEnable` (from RocketMQ 5) are on.
+//! The broker's configuration keys from `BrokerConfig` of RocketMQ 4.9.8, with RocketMQ's names and defaults. Three
+//! defaults differ: `enablePropertyFilter` (SQL filters) and `coldDataFlowControlEnable` (from RocketMQ 5) are on, and
+//! `transactionCheckMax` is unlimited.
+
+use super::values::CheckLimit;
 
 minimq_common::config! {
     /// The broker's own keys.
@@ -8,8 +11,8 @@ minimq_common::config! {
         rocketmq_home: Option<String> = None, "rocketmqHome";
         /// Name servers as `host:port`, separated by `;`. The broker registers with all of them.
         namesrv_addr: Option<String> = None, "namesrvAddr", important;
-        /// Address that the broker advertises to clients. Set it if clients reach this machine by an address other than
-        /// its own.
+        /// Address that the broker advertises to clients. Default: `bindAddress`, or this machine's address if the
+        /// broker listens on all.
         broker_ip1: Option<String> = None, "brokerIP1", mutable, important;
         /// Address that the broker advertises to slaves. Set it to replicate over a separate network. Default:
         /// `brokerIP1`.
@@ -195,9 +198,9 @@ minimq_common::config! {
         /// Age at which the broker starts to ask the producer for the outcome of an open transaction, ms. Raise it if
         /// local transactions usually take longer.
         transaction_time_out: i64 = 6000, "transactionTimeOut", mutable, important, range(0..=i64::MAX);
-        /// Maximum number of times that the producer is asked about a transaction. Then the transaction is discarded.
-        /// Raise it if transactions can stay undecided for long.
-        transaction_check_max: i64 = 15, "transactionCheckMax", mutable, important, range(1..=1000);
+        /// Number of checks after which the broker gives an undecided transaction up, and does not deliver its message.
+        /// The default means never: a transaction stays open until it is committed or rolled back.
+        transaction_check_max: CheckLimit = CheckLimit::Unlimited, "transactionCheckMax", mutable, important;
         /// Interval between checks for transactions that were not ended, ms. Lower it to resolve the transactions of a
         /// crashed producer sooner.
         transaction_check_interval: i64 = 60_000, "transactionCheckInterval", mutable, important, range(0..=i64::MAX);

@@ -22,6 +22,7 @@ use std::path::PathBuf;
 
 use minimq_common::config::Config;
 use minimq_common::config::{ByteSize, Invalid};
+use minimq_common::listen::{LOOPBACK, Listens};
 use minimq_protocol::delay_level::DelayLevels;
 use minimq_remoting::{ClientTls, ServerTls};
 use minimq_store::config as store;
@@ -36,13 +37,14 @@ pub use store_keys::StoreKeys;
 pub use timer_keys::TimerKeys;
 pub(crate) use upgrade::IgnoredKeys;
 pub use user_keys::{USERS_REVISION_FILE, UserKeys, own_account, users_folder};
-pub use values::{BrokerRole, FlushDiskType, Hours, RequestMode};
+pub use values::{BrokerRole, CheckLimit, FlushDiskType, Hours, RequestMode};
 
 minimq_common::config! {
     /// All keys of a broker.
     pub struct BrokerConfig {
-        /// Address on which the broker listens. The address that it advertises to clients is `brokerIP1`.
-        bind_address: String = "0.0.0.0".into(), "bindAddress", important;
+        /// Address on which the broker and its proxy listen. The default is all addresses if the broker has access
+        /// control, or if `brokerIP1` or `brokerIP2` names an address other than loopback.
+        bind_address: IpAddr = LOOPBACK, "bindAddress", important, derived(Listens::default_bind_ip);
         /// Maximum number of connections. Raise it, and the limit of open files, if more clients must connect.
         max_connections: usize = 65_536, "maxConnections", range(1..=1_000_000);
         /// Maximum number of pulls that wait for messages. Raise it if consumers wait on more queues than this, counted
@@ -68,8 +70,8 @@ minimq_common::config! {
         /// In topics of type `PRIORITY`, a higher number is a higher priority. With `false`, priority 0 is delivered
         /// first.
         priority_order_asc: bool = true, "priorityOrderAsc", mutable;
-        /// Age up to which an open transaction uses no check while no producer can be asked, ms. After that, every
-        /// check counts to `transactionCheckMax`.
+        /// With `transactionCheckMax`: the age up to which an open transaction uses no check while no producer can be
+        /// asked, ms. After that, every check counts.
         transaction_wait_ms: i64 = 43_200_000, "transactionWaitForProducerMillis", mutable, range(0..=31_536_000_000);
         /// Maximum number of queue locks. An ordered group in pull mode holds one lock for each queue.
         max_queue_locks: usize = 500_000, "maxQueueLocks", mutable, range(1..=100_000_000);
@@ -84,8 +86,7 @@ minimq_common::config! {
         /// index. Raise it if a pass takes longer than messages are kept. 0 switches the scrub off.
         scrub_bytes_per_second: ByteSize = ByteSize::mib(4), "scrubBytesPerSecond",
             mutable, range(ByteSize(0)..=ByteSize(1 << 34));
-        /// Maximum memory for recognising repeated sends on topics with `dedup.window`. At this limit, the busiest
-        /// topics get shorter windows.
+        /// Maximum memory for recognising repeated sends. At this limit, the busiest topics get shorter windows.
         max_dedup_bytes: ByteSize = ByteSize::mib(128), "maxDedupBytes",
             mutable, range(ByteSize(1 << 12)..=ByteSize(1 << 35));
         /// Mode of stock consumers that let the broker assign their queues: `PULL`, or `POP` for receive mode.
@@ -97,9 +98,8 @@ minimq_common::config! {
         /// them only when no space is left. Raise the limit on a large disk. In RocketMQ this is the system property
         /// `rocketmq.broker.diskSpaceWarningLevelRatio`.
         disk_space_warning_level_ratio: i32 = 90, "diskSpaceWarningLevelRatio", mutable, range(10..=100);
-        /// If more than this percentage of a disk is used, the oldest log files are deleted even if they have not
-        /// expired. 100 means never. Lower the limit if other programs need space on the same disk. In RocketMQ this is
-        /// the system property `rocketmq.broker.diskSpaceCleanForciblyRatio`.
+        /// The percentage of a disk above which `cleanFileForciblyEnable=true` deletes the oldest log files. 100 means
+        /// never. In RocketMQ this is the system property `rocketmq.broker.diskSpaceCleanForciblyRatio`.
         disk_space_clean_forcibly_ratio: i32 = 85, "diskSpaceCleanForciblyRatio", mutable, range(10..=100);
         /// File with the accounts for access control. The broker also reads the folder `acl` beside this file. If the
         /// default path has no accounts, the broker looks below `rocketmqHome`, and then beside its configuration file.
@@ -117,9 +117,9 @@ minimq_common::config! {
         secret_key: Option<String> = None, "secretKey", secret;
         /// TLS on the ports for clients and slaves: `disabled`, `permissive` or `enforcing`.
         tls_mode: String = "permissive".into(), "tls.server.mode";
-        /// Generates a certificate at start instead of reading certificate files. If `tls.server.certPath` is set, the
-        /// default is `false`.
-        tls_test_mode: bool = true, "tls.test.mode.enable", derived(|c| c.tls_cert.is_none());
+        /// Generates a certificate at start instead of reading certificate files. Default: `true`, unless
+        /// `tls.server.certPath` is set.
+        tls_test_mode: Option<bool> = None, "tls.test.mode.enable";
         /// Certificate chain of the server, PEM.
         tls_cert: Option<PathBuf> = None, "tls.server.certPath";
         /// Private key of the server, PEM.
@@ -159,7 +159,7 @@ minimq_common::config! {
     }
 }
 
-/// How a `SYNC_MASTER` answers a send while none of its slaves is in sync.
+/// How a `SYNC_MASTER` with `minInSyncReplicas=1` answers a send while none of its slaves is in sync.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum WhenAlone {
     /// With `SLAVE_NOT_AVAILABLE`, because the operator has explicitly asked for synchronous replication.
@@ -178,6 +178,24 @@ impl WhenAlone {
         } else {
             Self::ReportsNoSlave
         }
+    }
+}
+
+impl Listens for BrokerConfig {
+    const HOW_TO_OPEN: &'static str = "give it users (authenticationEnabled=true), or open it to anyone with \
+                                       brokerIP1=ADDRESS or bindAddress=0.0.0.0";
+
+    fn bind_ip(&self) -> IpAddr {
+        self.bind_address
+    }
+
+    fn checks_users(&self) -> bool {
+        self.broker.acl_enable || self.users.authentication_enabled
+    }
+
+    fn own_hosts(&self) -> Vec<String> {
+        let hosts = [&self.broker.broker_ip1, &self.broker.broker_ip2];
+        hosts.into_iter().flatten().cloned().collect()
     }
 }
 
@@ -290,7 +308,6 @@ impl BrokerConfig {
     /// # Errors
     /// A message with the key, its value and how to correct it.
     pub fn check(&self) -> Result<(), String> {
-        self.bind_ip()?;
         minimq_common::tls::check(self)
             .map_err(|Invalid { key, expected }| format!("{key} is wrong: expected {expected}"))?;
         self.check_access_address()?;
@@ -364,17 +381,6 @@ impl BrokerConfig {
                 "brokerId={id}: give each broker of the set a number of its own from 0 on"
             )),
         }
-    }
-
-    /// The address the sockets are bound to.
-    ///
-    /// # Errors
-    /// `bindAddress` is not an IP address.
-    pub fn bind_ip(&self) -> Result<IpAddr, String> {
-        self.bind_address
-            .trim()
-            .parse()
-            .map_err(|_| format!("bindAddress: \"{}\" is no IP address", self.bind_address))
     }
 
     pub(crate) fn server_tls(&self) -> ServerTls {

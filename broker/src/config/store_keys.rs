@@ -75,8 +75,8 @@ minimq_common::config! {
         /// If more than this percentage of a disk is used, expired files are deleted at any hour. Lower it if the disk
         /// fills up between the hours of `deleteWhen`.
         disk_max_used_space_ratio: i32 = 75, "diskMaxUsedSpaceRatio", mutable, range(10..=95);
-        /// How long messages are kept, hours. They may be deleted earlier if the disk is full, see
-        /// `cleanFileForciblyEnable`. Raise it if consumers may be down for longer; lower it to save disk space.
+        /// How long messages are kept, hours. Raise it if consumers may be down for longer; lower it to save disk
+        /// space.
         file_reserved_time: i64 = 72, "fileReservedTime", mutable, important, range(0..=1_000_000);
         /// Entries of the index that may wait.
         put_msg_index_hight_water: i64 = 600_000, "putMsgIndexHightWater",
@@ -156,7 +156,7 @@ minimq_common::config! {
         /// `ASYNC_MASTER` answers a send without waiting for slaves. `SYNC_MASTER` waits until all in-sync slaves have
         /// the message, or until one slave has it if all run RocketMQ. `SLAVE` replicates a master and refuses sends.
         /// Use `SYNC_MASTER` if acknowledged messages must survive the loss of the master. With `enableControllerMode`,
-        /// the default is a `SYNC_MASTER` that also answers with success while no slave is in sync.
+        /// it is the default.
         broker_role: BrokerRole = BrokerRole::AsyncMaster, "brokerRole", important, derived(|c| c.default_role());
         /// Lets the name servers elect the master among the brokers with this `brokerName`. `brokerRole` then decides
         /// how this broker answers sends once it is elected. A broker with the role `SLAVE` is never elected. The name
@@ -172,14 +172,15 @@ minimq_common::config! {
         /// broker failed after 5 s without a heartbeat. With `quickFailover` the default is 250, and a master is
         /// replaced after six intervals.
         broker_heartbeat_interval: u64 = 1000, "brokerHeartbeatInterval", mutable, range(50..=2000);
-        /// `ASYNC_FLUSH` answers a send when the message is in memory, `SYNC_FLUSH` when it is on disk. Use
-        /// `SYNC_FLUSH` if acknowledged messages must survive a power cut.
-        flush_disk_type: FlushDiskType = FlushDiskType::AsyncFlush, "flushDiskType", important;
-        /// How long a send waits for the disk with `SYNC_FLUSH`, ms. Then the answer says that the message was not
-        /// flushed in time. Raise it if a slow disk causes such answers.
+        /// `SYNC_FLUSH` answers a send when the message is on disk. `ASYNC_FLUSH` answers when it is in memory, so a
+        /// power cut loses the newest messages.
+        flush_disk_type: FlushDiskType = FlushDiskType::SyncFlush, "flushDiskType", important;
+        /// How long a send waits for the disk with `SYNC_FLUSH`, ms. Then it fails, or gets the status
+        /// `FLUSH_DISK_TIMEOUT` if you have set `flushDiskType`. Raise it if a slow disk causes such answers.
         sync_flush_timeout: i64 = 5000, "syncFlushTimeout", mutable, range(0..=i64::MAX);
         /// Minimum number of brokers in sync, including the master. With fewer, a master refuses messages. Only slaves
-        /// of mini-MQ count. Set it to 2, with `SYNC_MASTER`, if every acknowledged message must be on two brokers.
+        /// of mini-MQ count. With `enableControllerMode`, the default is a majority of the set and at least 2, except
+        /// for an `ASYNC_MASTER`.
         min_in_sync_replicas: usize = 1, "minInSyncReplicas", mutable, range(1..=64);
         /// How long a slave may lag before it leaves the in-sync set, ms. A lagging slave can delay the sends to a
         /// `SYNC_MASTER` for this long. Raise the limit if short network stalls remove slaves from the in-sync set.
@@ -198,9 +199,9 @@ minimq_common::config! {
             "messageDelayLevel";
         /// Interval for exporting the progress of delayed messages to `config/delayOffset.json`, ms.
         flush_delay_offset_interval: i64 = 10_000, "flushDelayOffsetInterval", mutable, range(0..=i64::MAX);
-        /// If the disk is nearly full, deletes the oldest messages before they expire, to make room for new ones.
-        /// Switch it off if refusing sends is better than losing old messages.
-        clean_file_forcibly_enable: bool = true, "cleanFileForciblyEnable", mutable, important;
+        /// If the disk is nearly full, deletes the oldest messages before they expire, read or not. Switch it on if
+        /// losing old messages is better than refusing new ones.
+        clean_file_forcibly_enable: bool = false, "cleanFileForciblyEnable", mutable, important;
         /// Writes new files with zeros before they are used.
         warm_maped_file_enable: bool = false, "warmMapedFileEnable",
             ignored("files are always populated ahead of the append position");

@@ -6,6 +6,7 @@ use minimq_common::acl::internal::{
     ConfiguredUsers, Exemptions, Network, USERS_FILE, UserSettings,
 };
 use minimq_protocol::body::UserInfo;
+use minimq_protocol::internal::address_list;
 use minimq_protocol::json;
 use minimq_remoting::address::own_ip;
 
@@ -21,8 +22,9 @@ minimq_common::config! {
     pub struct UserKeys {
         /// Checks that a user of ACL 2.0 has signed each request.
         authentication_enabled: bool = false, "authenticationEnabled";
-        /// Checks that the policies of the authenticated user allow each request.
-        authorization_enabled: bool = false, "authorizationEnabled";
+        /// Checks that the policies of the authenticated user allow each request. Default:
+        /// `authenticationEnabled`.
+        authorization_enabled: bool = false, "authorizationEnabled", derived(|c| c.authentication_enabled);
         /// A Super user, as JSON with `username` and `password`. The broker creates this user once, if it has no other
         /// administrator.
         initial_user: Option<String> = None, "initAuthenticationUser", secret;
@@ -194,7 +196,7 @@ impl BrokerConfig {
         if makes_users && !keys.authentication_enabled && !self.broker.acl_enable {
             return Err(format!(
                 "initAuthenticationUser, {INNER_CLIENT} and migrateAuthFromV1Enabled make users, but this broker would \
-                 let everybody in: set authenticationEnabled=true and authorizationEnabled=true, or remove these keys"
+                 let everybody in: set authenticationEnabled=true, or remove these keys"
             ));
         }
         self.user_settings().map(drop)
@@ -251,6 +253,6 @@ impl BrokerConfig {
             .trusted_proxies
             .clone()
             .unwrap_or_else(this_machine);
-        list.split(',').map(Network::parse).collect()
+        address_list(&list).map(Network::parse).collect()
     }
 }

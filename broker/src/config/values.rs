@@ -36,6 +36,43 @@ minimq_common::config_enum! {
     }
 }
 
+/// How often a producer is asked about a transaction before the broker gives it up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckLimit {
+    /// The transaction is never given up.
+    Unlimited,
+    /// This many times.
+    Checks(i64),
+}
+
+impl CheckLimit {
+    /// How `Unlimited` is written. RocketMQ's tools expect a number, and this one has the same effect on its broker.
+    const UNLIMITED: i64 = i32::MAX as i64;
+
+    pub(crate) fn checks(self) -> Option<i64> {
+        match self {
+            Self::Unlimited => None,
+            Self::Checks(checks) => Some(checks),
+        }
+    }
+}
+
+impl Value for CheckLimit {
+    const EXPECTED: &'static str = "a whole number from 1 to 1000, or 2147483647 for no limit";
+
+    fn parse(text: &str, reading: Reading) -> Result<Self, String> {
+        match i64::parse(text, reading) {
+            Ok(Self::UNLIMITED) => Ok(Self::Unlimited),
+            Ok(checks @ 1..=1000) => Ok(Self::Checks(checks)),
+            _ => Err(Self::EXPECTED.to_owned()),
+        }
+    }
+
+    fn show(&self) -> Option<String> {
+        self.checks().unwrap_or(Self::UNLIMITED).show()
+    }
+}
+
 /// Hours of the day, as in `04;16`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hours(String);

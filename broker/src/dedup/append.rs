@@ -15,7 +15,7 @@
 //!
 //! A step is also retried after a wait for room in the log.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 
 use minimq_protocol::code::response;
@@ -26,11 +26,11 @@ use tokio::time::timeout;
 use crate::base::{Refusal, may_block};
 use crate::log::records::{ROOM_TIMEOUT, wait_for_room};
 
-use super::Dedup;
 use super::first_copy::FirstCopy;
 use super::identity::Identity;
 use super::window::{Entry, Window};
 use super::windows::Windows;
+use super::{Dedup, Rule};
 
 /// Maximum number of hash matches with which a message is compared. This bounds the work if a client crafts many
 /// colliding messages.
@@ -51,7 +51,7 @@ pub(crate) type Skipped = BTreeMap<usize, Skip>;
 struct Candidate<'m> {
     identity: Identity<'m>,
     hash: u64,
-    window_ms: i64,
+    rule: Rule,
     /// The index of the nearest earlier input message with the same hash.
     previous_with_same_hash: Option<usize>,
     /// The index of the nearest earlier input message with the same identity.
@@ -62,8 +62,8 @@ struct Candidate<'m> {
 
 /// Why a step could not finish. The cause is resolved outside the lock.
 enum Blocked {
-    /// The window for the message with this index is still loading.
-    WindowLoading(usize),
+    /// The window for a message is not loaded.
+    WindowLoading,
     /// Hash matches that must be verified against the log, as (message index, log offset).
     HashMatches(Vec<(usize, i64)>),
     /// The commit log has no room yet.
@@ -81,19 +81,19 @@ struct Appending<'a, 'm> {
 }
 
 impl Dedup {
-    /// Appends the messages that are not duplicates, and pushes an outcome for every message. `windows_ms` has the
-    /// window length of each message's topic. A send whose window is loading is refused at once, so that it delays no
-    /// other send: see [`Dedup::wait_for_window`].
+    /// Appends the messages that are not duplicates, and pushes an outcome for every message. `rules` has the rule
+    /// of each message's topic. A send whose window is not loaded is refused at once, so that it delays no other topic:
+    /// see [`Dedup::wait_for_window`].
     pub(crate) async fn append(
         &self,
         messages: &[AppendMessage<'_>],
-        windows_ms: &[Option<i64>],
+        rules: &[Option<Rule>],
         outcomes: &mut Vec<AppendOutcome>,
     ) -> Skipped {
         let mut appending = Appending {
             dedup: self,
             messages,
-            candidates: self.candidates(messages, windows_ms),
+            candidates: self.candidates(messages, rules),
             outcomes,
             skipped: Skipped::new(),
         };
@@ -103,13 +103,7 @@ impl Dedup {
                 Err(Blocked::HashMatches(matches)) => {
                     may_block(|| appending.verify_matches(matches))
                 }
-                Err(Blocked::WindowLoading(index)) => {
-                    if appending.ignore_removed_window(index) {
-                        continue;
-                    }
-                    self.rebuild.round_requested.notify_one();
-                    appending.refuse_loading_topics();
-                }
+                Err(Blocked::WindowLoading) => appending.refuse_loading_topics(),
                 Err(Blocked::NoRoom(ticket)) => {
                     if timeout(ROOM_TIMEOUT, wait_for_room(&self.store, ticket))
                         .await
@@ -119,7 +113,7 @@ impl Dedup {
                             "the commit log has had no room for {ROOM_TIMEOUT:?}: its disk is too slow, so try again \
                              later"
                         );
-                        appending.refuse(&Refusal::new(response::SYSTEM_BUSY, why), |_| true);
+                        appending.refuse(&Refusal::new(response::SYSTEM_BUSY, why), |_, _| true);
                     }
                 }
             }
@@ -131,12 +125,12 @@ impl Dedup {
     fn candidates<'m>(
         &self,
         messages: &[AppendMessage<'m>],
-        windows_ms: &[Option<i64>],
+        rules: &[Option<Rule>],
     ) -> Vec<Option<Candidate<'m>>> {
         let mut candidates: Vec<Option<Candidate<'m>>> = Vec::with_capacity(messages.len());
         let mut last_with_hash = HashMap::with_capacity(messages.len());
-        for (message, window_ms) in messages.iter().zip(windows_ms) {
-            let candidate = window_ms.and_then(|window_ms| {
+        for (message, rule) in messages.iter().zip(rules) {
+            let candidate = rule.filter(|rule| rule.covers(message)).and_then(|rule| {
                 let identity = Identity::from_message(message)?;
                 let hash = identity.hash(&self.hasher);
                 let previous_with_same_hash = last_with_hash.insert(hash, candidates.len());
@@ -151,7 +145,7 @@ impl Dedup {
                 Some(Candidate {
                     identity,
                     hash,
-                    window_ms,
+                    rule,
                     previous_with_same_hash,
                     duplicate_of: original,
                     compared_below: 0,
@@ -171,17 +165,18 @@ impl Dedup {
             .map_err(|error| Refusal::from_append_error(&self.store, &error))
     }
 
-    /// A topic's window, if it is loaded and covers the whole log that this broker had when it became master. Later
-    /// messages are indexed as they are appended.
+    /// A topic's window, if it is loaded for `rule`, and covers the whole log that this broker had when it became
+    /// master. Later messages are indexed as they are appended.
     pub(super) fn complete_window<'w>(
         &self,
         windows: &'w Windows,
         topic: &str,
+        rule: Rule,
     ) -> Option<&'w Window> {
         let has_caught_up = windows.indexed_below >= self.slaves.end_at_start();
         windows
             .get(topic)
-            .filter(|window| has_caught_up && window.is_loaded())
+            .filter(|window| has_caught_up && window.is_loaded() && window.rule.includes(rule))
     }
 }
 
@@ -199,13 +194,13 @@ fn send_ranges(
         })
 }
 
-impl Appending<'_, '_> {
+impl<'m> Appending<'_, 'm> {
     fn step(&mut self) -> Result<(), Blocked> {
         let run = self.next_run();
         let dedup = self.dedup;
         let mut windows = dedup.windows.lock();
         if let Err(refusal) = dedup.check_is_master() {
-            self.refuse(&refusal, |_| true);
+            self.refuse(&refusal, |_, _| true);
             // Fill in placeholder outcomes. The real reason is in `skipped`.
             self.outcomes
                 .resize(self.messages.len(), Err(AppendError::BatchRefused));
@@ -271,14 +266,10 @@ impl Appending<'_, '_> {
         let mut searches = Vec::with_capacity(run.len());
         for index in run.filter(|index| self.is_new(*index)) {
             if let Some(candidate) = &self.candidates[index] {
-                let window = self
-                    .dedup
-                    .complete_window(windows, candidate.identity.topic);
-                searches.push((
-                    index,
-                    candidate,
-                    window.ok_or(Blocked::WindowLoading(index))?,
-                ));
+                let window =
+                    self.dedup
+                        .complete_window(windows, candidate.identity.topic, candidate.rule);
+                searches.push((index, candidate, window.ok_or(Blocked::WindowLoading)?));
             }
         }
         // Only an optimisation: prefetch each hash chain's head and first two entries into the CPU cache. Separate
@@ -316,10 +307,11 @@ impl Appending<'_, '_> {
                 continue;
             };
             candidate.compared_below = candidate.compared_below.max(log_offset + 1);
-            match self
-                .dedup
-                .first_copy_at(candidate.identity, candidate.window_ms, log_offset)
-            {
+            match self.dedup.first_copy_at(
+                candidate.identity,
+                candidate.rule.window_ms(),
+                log_offset,
+            ) {
                 Ok(first) => self
                     .skipped
                     .extend(first.map(|first| (index, Skip::Duplicate(first)))),
@@ -327,7 +319,7 @@ impl Appending<'_, '_> {
                 // sends to this topic, since each of their checks might fail just as slowly.
                 Err(refusal) => {
                     let topic = candidate.identity.topic;
-                    return self.refuse(&refusal, |other| {
+                    return self.refuse(&refusal, |_, other| {
                         other.is_some_and(|other| other.identity.topic == topic)
                     });
                 }
@@ -393,46 +385,43 @@ impl Appending<'_, '_> {
         })
     }
 
-    /// If the `dedup.window` of a message's topic was removed since the send was validated, stops deduplicating that
-    /// topic and returns true.
-    fn ignore_removed_window(&mut self, index: usize) -> bool {
-        let Some(topic) = self.candidates[index]
-            .as_ref()
-            .map(|candidate| candidate.identity.topic)
-        else {
-            return false;
-        };
-        let is_removed = self.dedup.window_ms_of(topic).is_none();
-        if is_removed {
-            for candidate in &mut self.candidates {
-                candidate.take_if(|candidate| candidate.identity.topic == topic);
-            }
-        }
-        is_removed
-    }
-
+    /// Also refuses the later sends to such a topic that need no window, so that they keep their order.
     fn refuse_loading_topics(&mut self) {
         let dedup = self.dedup;
-        let why = "The broker is reading the topic's recent messages, to recognise repeats (dedup.window): try again";
+        let why =
+            "The broker is reading the topic's recent messages, to recognise repeats: try again";
+        let mut loading = HashSet::new();
         let windows = dedup.windows.lock();
         self.refuse(
             &Refusal::unavailable(RefusalKind::ReadingLog, why),
-            |candidate| {
-                candidate.is_some_and(|candidate| {
+            |message, candidate| {
+                let topic = candidate.map_or(message.topic, |candidate| candidate.identity.topic);
+                if candidate.is_some_and(|candidate| {
                     dedup
-                        .complete_window(&windows, candidate.identity.topic)
+                        .complete_window(&windows, topic, candidate.rule)
                         .is_none()
-                })
+                }) {
+                    loading.insert(topic);
+                }
+                loading.contains(topic)
             },
         );
+        drop(windows);
+        for topic in loading {
+            dedup.request_window(topic);
+        }
     }
 
     /// Refuses each remaining send as a whole if `is_affected` holds for any of its messages.
-    fn refuse(&mut self, refusal: &Refusal, is_affected: impl Fn(Option<&Candidate<'_>>) -> bool) {
+    fn refuse(
+        &mut self,
+        refusal: &Refusal,
+        mut is_affected: impl FnMut(&AppendMessage<'m>, Option<&Candidate<'m>>) -> bool,
+    ) {
         for send in send_ranges(self.messages, self.remaining()) {
             if send
                 .clone()
-                .any(|index| is_affected(self.candidates[index].as_ref()))
+                .any(|index| is_affected(&self.messages[index], self.candidates[index].as_ref()))
             {
                 self.skipped
                     .extend(send.map(|index| (index, Skip::Refused(refusal.clone()))));

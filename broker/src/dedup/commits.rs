@@ -4,6 +4,7 @@
 //! half message, because the rollback of one attempt would then cancel the commit of another. Instead, the first commit
 //! stores the message and ends the duplicate transactions.
 
+use futures_util::future::BoxFuture;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name::TRANS_HALF_TOPIC;
 use minimq_store::{AppendMessage, AppendResult};
@@ -11,10 +12,10 @@ use minimq_store::{AppendMessage, AppendResult};
 use crate::base::may_block;
 use crate::transaction::{CommitDedup, DuplicateTransactions};
 
-use super::Dedup;
 use super::append::MAX_COMPARED;
 use super::identity::{Identity, as_appended};
 use super::window::Entry;
+use super::{Dedup, Rule};
 
 /// A transaction check stores a copy of the half message, and the producer may commit that copy.
 /// `prepared_transaction_offset` marks such copies, so it is cleared to give a copy the identity of its original.
@@ -25,9 +26,29 @@ fn identity_of(half: &MessageView) -> Option<Identity<'_>> {
     })
 }
 
+impl Dedup {
+    /// `None` if `half` is not deduplicated in `topic`.
+    fn rule_for(&self, topic: &str, half: &MessageView) -> Option<Rule> {
+        self.rule_of(topic)
+            .filter(|rule| rule.covers(&as_appended(half)))
+    }
+}
+
 impl CommitDedup for Dedup {
+    fn lacks_window(&self, topic: &str, half: &MessageView) -> bool {
+        self.rule_for(topic, half).is_some_and(|rule| {
+            self.complete_window(&self.windows.lock(), topic, rule)
+                .is_none()
+        })
+    }
+
+    fn load_window<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, ()> {
+        self.request_window(topic);
+        Box::pin(self.wait_for_window(topic))
+    }
+
     fn duplicates_of(&self, topic: &str, half: &MessageView) -> Option<DuplicateTransactions> {
-        let window_ms = self.window_ms_of(topic)?;
+        let window_ms = self.rule_for(topic, half)?.window_ms();
         let identity = identity_of(half)?;
         let hash = identity.hash(&self.hasher);
         let mut candidate_offsets = Vec::new();

@@ -18,6 +18,8 @@ use minimq_store::AppendMessage;
 use crate::log::records::copy_of;
 use crate::transaction::STARTED_MS_PROPERTY;
 
+use super::Rule;
+
 /// The property with a message's position in its batch. It tells apart messages that share their batch's id.
 pub(crate) const BATCH_INDEX: &str = "DEDUP_BATCH_INDEX";
 /// A waiting message is deduplicated under its destination topic.
@@ -51,14 +53,15 @@ pub(super) fn is_commit(message: &AppendMessage<'_>) -> bool {
 }
 
 /// Whether any message of a batch takes its id from `shared`, the properties of the whole batch.
-pub(crate) fn needs_batch_index(shared: Properties<'_>, body: &[u8]) -> bool {
+pub(crate) fn needs_batch_index(rule: Rule, shared: Properties<'_>, body: &[u8]) -> bool {
     let lacks_own_id = |record: batch::BatchRecord<'_>| {
         Properties::from_bytes(record.properties)
             .get(DEDUP_ID)
             .is_none()
     };
     shared.get(DEDUP_ID).is_some()
-        || shared.get(property::UNIQ_KEY).is_some()
+        || rule != Rule::OwnIds
+            && shared.get(property::UNIQ_KEY).is_some()
             && batch::records(body).map_while(Result::ok).any(lacks_own_id)
 }
 
@@ -129,7 +132,7 @@ impl<'m> Identity<'m> {
                 if is(property::UNIQ_KEY) {
                     unique_key = Some(value);
                 } else if is(DEDUP_ID) {
-                    dedup_id = Some(value);
+                    dedup_id = Some(value).filter(|id| !id.is_empty());
                 } else if is(property::REAL_TOPIC) {
                     real_topic = Some(value);
                 } else if is(BATCH_INDEX) {

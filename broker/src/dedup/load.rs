@@ -20,24 +20,32 @@ pub(super) struct WindowLoad {
 }
 
 impl Dedup {
-    /// Indexes the undispatched tail of the log for `topics`, and returns the scans that load the rest.
-    pub(super) fn start_loads(&self, topics: &BTreeSet<String>) -> Vec<WindowLoad> {
+    /// Starts to load the windows of `topics` from the records below the log offset `indexed_end`. Indexes the
+    /// undispatched ones, and returns the scans that load the rest.
+    pub(super) fn start_loads(
+        &self,
+        topics: &BTreeSet<String>,
+        indexed_end: i64,
+    ) -> Vec<WindowLoad> {
+        if topics.is_empty() {
+            return Vec::new();
+        }
         let now_ms = self.clock.now_ms();
         let windows = self.windows.lock();
-        let indexed_end = windows.indexed_below;
         let window_starts_ms: BTreeMap<String, i64> = topics
             .iter()
-            .filter_map(|topic| Some((topic.clone(), now_ms - windows.get(topic)?.length_ms)))
+            .filter_map(|topic| {
+                Some((topic.clone(), now_ms - windows.get(topic)?.rule.window_ms()))
+            })
             .collect();
         drop(windows);
         // Records that are not dispatched yet must be read from the log. Some of them are unconfirmed, and producers
         // are especially likely to send those again.
         let end_offset = self.store.dispatcher().position().get().min(indexed_end);
         let scanned = self.scan(end_offset..indexed_end, |identity, record| {
-            if topics.contains(identity.topic) {
-                self.windows
-                    .lock()
-                    .push_newest(identity.topic, self.entry_of(identity, record));
+            let mut windows = self.windows.lock();
+            if topics.contains(identity.topic) && windows.covers(identity.topic, record) {
+                windows.push_newest(identity.topic, self.entry_of(identity, record));
             }
         });
         if let Err(error) = scanned {
@@ -48,7 +56,7 @@ impl Dedup {
             let queues = scanned_topics
                 .iter()
                 .flat_map(|topic| self.store.queues().of_topic(topic));
-            match NewestFirst::new(&self.store, queues) {
+            match NewestFirst::new(&self.store, queues, end_offset) {
                 Ok(queues) => loads.push(WindowLoad {
                     queues,
                     window_starts_ms,
@@ -86,12 +94,12 @@ impl WindowLoad {
         self.window_starts_ms.keys()
     }
 
+    pub(super) fn forget(&mut self, topic: &str) {
+        self.window_starts_ms.remove(topic);
+    }
+
     /// Reads one chunk. Returns whether there is more to read.
     pub(super) fn advance(&mut self, dedup: &Dedup) -> bool {
-        let windows = dedup.windows.lock();
-        self.window_starts_ms
-            .retain(|topic, _| windows.get(topic).is_some());
-        drop(windows);
         if let Err(error) = self.read_chunk(dedup) {
             dedup.record_gap(self.topics(), &error);
             return false;
@@ -131,6 +139,9 @@ impl WindowLoad {
         {
             let entry = dedup.entry_of(identity, record);
             let mut windows = dedup.windows.lock();
+            if !windows.covers(identity.topic, record) {
+                return;
+            }
             if record.store_timestamp() >= *start_ms {
                 let had_room = windows.push_oldest(identity.topic, entry);
                 if !had_room {

@@ -1,4 +1,5 @@
-//! Deduplicates sends on topics with the attribute `dedup.window`.
+//! Deduplicates sends by their topic's `Rule`. A topic with the attribute `dedup.window` always has a window. Any other
+//! topic gets one at its first send or commit with a `DEDUP_ID`, so that the broker reads nothing for unused windows.
 //!
 //! The commit log is the source of truth. A topic's window holds the log offset of each message and the hash of its
 //! `Identity`. A later send with that hash is a duplicate only if the record at that offset has the same `Identity`.
@@ -12,6 +13,7 @@ mod identity;
 mod load;
 mod newest_first;
 mod rebuild;
+mod rule;
 mod window;
 mod windows;
 
@@ -19,8 +21,6 @@ use std::hash::RandomState;
 use std::sync::Arc;
 
 use minimq_common::clock::Clock;
-use minimq_protocol::body::TopicExtras;
-use minimq_protocol::internal::attributes::DEDUP_WINDOW;
 use minimq_store::Store;
 
 use crate::base::{Mutex, rank};
@@ -31,6 +31,7 @@ use crate::waiting::Waiting;
 
 pub(crate) use append::{Skip, Skipped};
 pub(crate) use identity::{BATCH_INDEX, can_deduplicate_resent, needs_batch_index};
+pub(crate) use rule::Rule;
 
 pub(crate) struct Dedup {
     pub(crate) clock: Clock,
@@ -54,18 +55,11 @@ pub(crate) struct WindowStats {
     pub(crate) duplicates: u64,
 }
 
-pub(crate) fn window_ms(topic: &TopicExtras) -> Option<i64> {
-    Some(
-        DEDUP_WINDOW
-            .number_in(&topic.attributes)?
-            .saturating_mul(1000),
-    )
-}
-
 impl Dedup {
-    pub(crate) fn window_ms_of(&self, topic: &str) -> Option<i64> {
+    /// `None` if the topic does not exist.
+    fn rule_of(&self, topic: &str) -> Option<Rule> {
         let topics = &self.log.tables().topics;
-        topics.with_entry(topic, |topic| window_ms(&topic.extras))?
+        topics.with_entry(topic, Rule::of)
     }
 
     pub(crate) fn stats(&self) -> Vec<WindowStats> {
@@ -73,7 +67,7 @@ impl Dedup {
         let windows = self.windows.lock();
         let stats = windows.iter().map(|(topic, window)| WindowStats {
             topic: topic.to_owned(),
-            configured_s: window.length_ms / 1000,
+            configured_s: window.rule.window_ms() / 1000,
             covered_s: (window.covered_ms(now_ms) / 1000).min(self.retention_s(topic)),
             is_loaded: window.is_loaded(),
             duplicates: window.duplicates,

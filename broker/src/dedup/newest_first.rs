@@ -10,6 +10,8 @@ use minimq_store::internal::intact_records;
 use minimq_store::{PhysicalOffset, Store, StoreError};
 
 const ENTRIES_AT_ONCE: i64 = 128;
+/// Chunks start small and double, because a window often ends at once, and older records may not be in memory.
+const MIN_CHUNK_RECORDS: usize = 8;
 const MAX_CHUNK_RECORDS: usize = 1024;
 const MAX_CHUNK_BYTES: usize = 4 << 20;
 
@@ -24,6 +26,7 @@ pub(super) struct NewestFirst {
     cursors: Vec<Cursor>,
     /// The next record of each queue, with the queue's index in `cursors`.
     heads: BinaryHeap<(RecordLocation, usize)>,
+    chunk_records: usize,
 }
 
 struct Cursor {
@@ -56,15 +59,17 @@ impl Cursor {
 }
 
 impl NewestFirst {
+    /// Reads the records below the log offset `end_offset`.
     pub(super) fn new(
         store: &Store,
         queues: impl Iterator<Item = Arc<ConsumeQueue>>,
+        end_offset: i64,
     ) -> Result<Self, StoreError> {
         let mut cursors = Vec::new();
         let mut heads = BinaryHeap::new();
         for (index, queue) in queues.enumerate() {
             let mut cursor = Cursor {
-                read_from: queue.max_offset(),
+                read_from: queue.queue_offset_at_log_offset(end_offset)?,
                 queue,
                 locations: Vec::new(),
                 is_closed: false,
@@ -72,7 +77,11 @@ impl NewestFirst {
             heads.extend(cursor.next(store)?.map(|location| (location, index)));
             cursors.push(cursor);
         }
-        Ok(Self { cursors, heads })
+        Ok(Self {
+            cursors,
+            heads,
+            chunk_records: MIN_CHUNK_RECORDS,
+        })
     }
 
     /// The next intact records, each with the index of its queue.
@@ -106,7 +115,7 @@ impl NewestFirst {
     ) -> Result<Vec<(RecordLocation, usize)>, StoreError> {
         let mut chunk = Vec::new();
         let mut bytes = 0;
-        while chunk.len() < MAX_CHUNK_RECORDS
+        while chunk.len() < self.chunk_records
             && bytes < MAX_CHUNK_BYTES
             && let Some((location, index)) = self.heads.pop()
         {
@@ -118,6 +127,7 @@ impl NewestFirst {
                     .extend(cursor.next(store)?.map(|location| (location, index)));
             }
         }
+        self.chunk_records = MAX_CHUNK_RECORDS.min(2 * self.chunk_records);
         Ok(chunk)
     }
 

@@ -27,7 +27,7 @@ use crate::log::records::scan_skipping_damage;
 use super::identity::{Identity, as_appended};
 use super::load::WindowLoad;
 use super::window::Entry;
-use super::{Dedup, window_ms};
+use super::{Dedup, Rule};
 
 const TICK: Duration = Duration::from_millis(250);
 /// How long sends wait for a window, counted from the start of its load. This is below the 3 s timeout of RocketMQ's
@@ -37,7 +37,7 @@ const MAX_LOAD_WAIT: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(crate) struct Rebuild {
     /// Notified by a send that needs a window, to start the task's next round at once.
-    pub(super) round_requested: Notify,
+    round_requested: Notify,
     round_finished: Notify,
     /// The topics whose windows are loading, each with the time at which that began.
     loading: Mutex<BTreeMap<String, Instant>>,
@@ -50,11 +50,22 @@ impl Rebuild {
 }
 
 impl Dedup {
-    /// Whether sends to the topic cannot be checked for duplicates yet: its window is not loaded, or does not yet cover
-    /// the whole log that this broker had when it became master.
+    /// Whether sends to the topic cannot be checked for duplicates yet: it needs a window, and that is not loaded, or
+    /// does not yet cover the whole log that this broker had when it became master.
     pub(crate) fn is_loading(&self, topic: &str) -> bool {
-        self.window_ms_of(topic).is_some()
-            && self.complete_window(&self.windows.lock(), topic).is_none()
+        self.rule_of(topic).is_some_and(|rule| {
+            let windows = self.windows.lock();
+            (rule != Rule::OwnIds || windows.requested.contains(topic))
+                && self.complete_window(&windows, topic, rule).is_none()
+        })
+    }
+
+    /// Has the topic's window loaded at once, unless it is complete.
+    pub(crate) fn request_window(&self, topic: &str) {
+        self.windows.lock().requested.insert(topic.to_owned());
+        if self.is_loading(topic) {
+            self.rebuild.round_requested.notify_one();
+        }
     }
 
     /// Waits until the topic's window is loaded, or `MAX_LOAD_WAIT` has passed.
@@ -99,16 +110,12 @@ impl Dedup {
     /// a large one.
     fn run_round(&self, have_topics_changed: bool, mut loads: Vec<WindowLoad>) -> Vec<WindowLoad> {
         if have_topics_changed {
-            let topics = &self.log.tables().topics;
-            let names = topics.names_by_extras(|extras| window_ms(extras).is_some());
-            let lengths_ms = names
-                .into_iter()
-                .filter_map(|topic| {
-                    let length_ms = self.window_ms_of(&topic)?;
-                    Some((topic, length_ms))
-                })
-                .collect();
-            self.windows.lock().set_topics(lengths_ms);
+            for topic in self.update_rules() {
+                self.rebuild.loading.lock().remove(&topic);
+                for load in &mut loads {
+                    load.forget(&topic);
+                }
+            }
         }
         let limit = usize::try_from(self.log.config().max_dedup_bytes.0).unwrap_or(usize::MAX);
         self.windows.lock().set_limit(limit);
@@ -127,7 +134,7 @@ impl Dedup {
                 .iter()
                 .map(|topic| (topic.clone(), Instant::now()));
             self.rebuild.loading.lock().extend(started);
-            loads.extend(self.start_loads(&new_topics));
+            loads.extend(self.start_loads_by_rule(new_topics));
         }
         loads.retain_mut(|load| load.advance(self));
         let mut finished = self.rebuild.loading_topics();
@@ -141,13 +148,58 @@ impl Dedup {
         loads
     }
 
+    /// Returns the topics whose windows were removed or started anew.
+    fn update_rules(&self) -> Vec<String> {
+        let topics = &self.log.tables().topics;
+        let mut names =
+            BTreeSet::from_iter(topics.names_where(|topic| Rule::of(topic) != Rule::OwnIds));
+        let windows = self.windows.lock();
+        names.extend(windows.requested.iter().cloned());
+        // A window outlives the attribute `dedup.window`, because it holds the topic's recent ids.
+        names.extend(windows.iter().map(|(topic, _)| topic.to_owned()));
+        drop(windows);
+        let mut rules = BTreeMap::new();
+        for topic in names {
+            if let Some(rule) = self.rule_of(&topic) {
+                rules.insert(topic, rule);
+            } else {
+                self.windows.lock().requested.remove(&topic);
+            }
+        }
+        self.windows.lock().set_topics(rules)
+    }
+
+    fn start_loads_by_rule(&self, topics: BTreeSet<String>) -> Vec<WindowLoad> {
+        let windows = self.windows.lock();
+        let indexed_end = windows.indexed_below;
+        let (with_own_ids, others) = topics.into_iter().partition(|topic| {
+            windows
+                .get(topic)
+                .is_some_and(|window| window.rule == Rule::OwnIds)
+        });
+        drop(windows);
+        // A master stores a message with an own id only when its topic has a window. So all that a new window lacks are
+        // older than the master's term, and a busy topic's later messages need not be read.
+        let own_ids_end = if self.is_taking_sends() {
+            indexed_end.min(self.slaves.end_at_start())
+        } else {
+            indexed_end
+        };
+        let mut loads = self.start_loads(&with_own_ids, own_ids_end);
+        loads.extend(self.start_loads(&others, indexed_end));
+        loads
+    }
+
+    /// A master that is restoring the end of its log gets those records by replication, like a slave.
+    fn is_taking_sends(&self) -> bool {
+        self.check_is_master().is_ok() && !self.log.must_restore()
+    }
+
     /// Indexes the log up to its end for the existing windows. Skips `new_topics`, whose windows are about to be
     /// loaded.
     fn follow_log(&self, new_topics: &BTreeSet<String>) {
         let end = self.log.end();
-        // A master that is restoring the end of its log gets those records by replication, not through sends, so treat
-        // it like a slave.
-        let is_master = self.check_is_master().is_ok() && !self.log.must_restore();
+        let is_master = self.is_taking_sends();
         let windows = self.windows.lock();
         let from = windows.indexed_below;
         let has_existing_windows = windows.iter().any(|(topic, _)| !new_topics.contains(topic));
@@ -161,7 +213,7 @@ impl Dedup {
                 // If this broker has become master during the scan, the send path has indexed some records itself and
                 // advanced `indexed_below` past them. Skip those records.
                 if log_offset >= windows.indexed_below
-                    && windows.get(identity.topic).is_some()
+                    && windows.covers(identity.topic, record)
                     && !new_topics.contains(identity.topic)
                 {
                     windows.push_newest(identity.topic, self.entry_of(identity, record));
@@ -192,7 +244,7 @@ impl Dedup {
             let topic = topic.as_ref();
             tracing::warn!(
                 topic, %error,
-                "recent messages cannot be read, so their repeats are stored again (dedup.window)"
+                "recent messages cannot be read, so their repeats are stored again"
             );
             if let Some(window) = self.windows.lock().get_mut(topic) {
                 window.mark_incomplete_until(now_ms);

@@ -6,6 +6,8 @@
 
 use std::collections::VecDeque;
 
+use super::Rule;
+
 /// A window's capacity is counted in *slots*, each of one entry and one bucket.
 pub(super) const SLOT_BYTES: usize = size_of::<Entry>() + size_of::<u32>();
 
@@ -35,7 +37,7 @@ impl Entry {
 
 #[derive(Debug, Default)]
 pub(super) struct Window {
-    pub(super) length_ms: i64,
+    pub(super) rule: Rule,
     pub(super) duplicates: u64,
     entries: VecDeque<Entry>,
     /// The sequence number of the oldest entry. Sequence numbers wrap around.
@@ -65,10 +67,12 @@ impl Window {
         self.is_loaded
     }
 
-    /// How far back from now every message has an entry, at most `length_ms`.
+    /// How far back from now every message has an entry, at most the rule's window.
     pub(super) fn covered_ms(&self, now_ms: i64) -> i64 {
         if self.is_loaded {
-            (now_ms - self.complete_since_ms).min(self.length_ms).max(0)
+            (now_ms - self.complete_since_ms)
+                .min(self.rule.window_ms())
+                .max(0)
         } else {
             0
         }
@@ -155,7 +159,7 @@ impl Window {
 
     /// Forgets the messages that are too old, or whose records are deleted.
     pub(super) fn expire(&mut self, now_ms: i64, log_start: i64) {
-        let oldest_ms = now_ms - self.length_ms;
+        let oldest_ms = now_ms - self.rule.window_ms();
         while self
             .entries
             .front()

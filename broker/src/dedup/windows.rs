@@ -3,6 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minimq_protocol::message::MessageView;
+
+use super::Rule;
+use super::identity::as_appended;
 use super::window::{Entry, SLOT_BYTES, Window};
 
 const MIN_CAPACITY: usize = 16;
@@ -11,6 +15,8 @@ const MIN_CAPACITY: usize = 16;
 pub(crate) struct Windows {
     /// Every message below this log offset is already indexed, or is left to the load of a new window.
     pub(super) indexed_below: i64,
+    /// The topics for which a send or a commit has needed a window.
+    pub(super) requested: BTreeSet<String>,
     by_topic: BTreeMap<String, Window>,
     by_capacity: BTreeSet<(usize, String)>,
     /// The sum of all capacities.
@@ -27,6 +33,12 @@ impl Windows {
         self.by_topic.get_mut(topic)
     }
 
+    /// Whether the topic has a window, and `record` belongs in it.
+    pub(super) fn covers<B: AsRef<[u8]>>(&self, topic: &str, record: &MessageView<B>) -> bool {
+        self.get(topic)
+            .is_some_and(|window| window.rule.covers(&as_appended(record)))
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Window)> {
         self.by_topic
             .iter()
@@ -41,16 +53,22 @@ impl Windows {
         self.slots * SLOT_BYTES
     }
 
-    /// Creates, updates and removes windows, so that exactly these topics have one.
-    pub(super) fn set_topics(&mut self, lengths_ms: BTreeMap<String, i64>) {
-        let is_obsolete = |topic: &str, _: &Window| !lengths_ms.contains_key(topic);
-        for topic in self.topics_where(is_obsolete) {
-            self.resize(&topic, |_| 0);
-            self.by_topic.remove(&topic);
+    /// Creates, updates and removes windows, so that exactly these topics have one. A window starts anew if its new rule
+    /// covers more messages. Returns the topics whose windows were removed or started anew.
+    pub(super) fn set_topics(&mut self, rules: BTreeMap<String, Rule>) -> Vec<String> {
+        let obsolete = self.topics_where(|topic, window| {
+            !rules
+                .get(topic)
+                .is_some_and(|rule| window.rule.includes(*rule))
+        });
+        for topic in &obsolete {
+            self.resize(topic, |_| 0);
+            self.by_topic.remove(topic);
         }
-        for (topic, length_ms) in lengths_ms {
-            self.by_topic.entry(topic).or_default().length_ms = length_ms;
+        for (topic, rule) in rules {
+            self.by_topic.entry(topic).or_default().rule = rule;
         }
+        obsolete
     }
 
     pub(super) fn set_limit(&mut self, bytes: usize) {
@@ -142,7 +160,7 @@ mod tests {
         windows.set_limit(limit);
         windows.set_topics(
             ["busy", "quiet"]
-                .map(|topic| (topic.to_owned(), 60_000))
+                .map(|topic| (topic.to_owned(), Rule::AllMessages { window_ms: 60_000 }))
                 .into(),
         );
         // "busy" takes all slots before "quiet" gets the first of its 100 messages.

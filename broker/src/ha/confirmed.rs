@@ -26,6 +26,8 @@ pub(super) struct TruncationPolicy {
     protected_end: i64,
     /// Messages below this offset may have been acknowledged to producers, so truncating them raises a health alarm.
     acknowledged_end: i64,
+    /// Whether the slave's log has only been part of an elected set, which has confirmed none of it.
+    has_nothing_confirmed: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -74,7 +76,14 @@ impl TruncationPolicy {
             } else {
                 slave.confirmed
             },
+            has_nothing_confirmed: slave.uses_elections
+                && slave.epoch.is_some()
+                && slave.confirmed <= 0,
         }
+    }
+
+    pub(super) fn has_nothing_confirmed(self) -> bool {
+        self.has_nothing_confirmed
     }
 
     pub(super) fn forbids_truncation_at(self, offset: i64) -> bool {

@@ -26,7 +26,7 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::base::{LogStream, SHORT_LEASE, Target};
+use crate::base::{LogStream, SHORT_LEASE, Target, may_block};
 use crate::log::journal::Gap;
 use crate::log::records::wait_for_room;
 
@@ -452,6 +452,10 @@ impl<'b> CopySession<'b> {
         let store = self.replication.store.clone();
         let (newest, epochs) = std::mem::take(&mut self.epochs);
         blocking(move || store.log_store().adopt_epochs(newest, &epochs)).await?;
+        // A restored store is a copy from now on, and must keep its master's catalog if it becomes master.
+        if self.replication.config.get().is_slave() {
+            may_block(|| self.replication.remove_restore_marker())?;
+        }
         Ok(())
     }
 

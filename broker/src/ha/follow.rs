@@ -66,8 +66,8 @@ pub(super) fn record_start(store: &Store, at: i64) -> Result<i64, CopyError> {
 }
 
 impl Replication {
-    /// Schedules a truncation for the next start, at the record that contains offset `at`. Refuses to remove the whole
-    /// log, more than `max_len` bytes, or what `policy` protects.
+    /// Schedules a truncation for the next start, at the record that contains offset `at`. Refuses to remove more than
+    /// `max_len` bytes, what `policy` protects, or a whole log, which is more likely that of another set.
     fn truncate_diverged_records(
         &self,
         at: i64,
@@ -77,7 +77,11 @@ impl Replication {
         let log = self.store.log();
         let truncate_at = record_start(&self.store, at)?;
         let len = log.max_offset().get() - truncate_at;
-        if truncate_at <= log.min_offset().get() || len > max_len {
+        let is_whole_log = truncate_at <= log.min_offset().get();
+        // The first master of a new set may be replaced before any slave has a record. Its successor then begins at 0 too.
+        let is_false_start =
+            truncate_at == 0 && len <= log.file_size() && policy.has_nothing_confirmed();
+        if is_whole_log && !is_false_start || len > max_len {
             return Err(LogMismatch::DivergedTooFar {
                 at: truncate_at,
                 len,
@@ -157,6 +161,7 @@ impl Replication {
             started: Instant::now(),
             has_connected: false,
             truncation_policy: TruncationPolicy::default(),
+            restore_check: Ok(()),
         };
         follower.run().await
     }
@@ -221,6 +226,8 @@ struct Follower<'b> {
     /// Whether the current attempt has reached the master.
     has_connected: bool,
     truncation_policy: TruncationPolicy,
+    /// An error if the store is restored, and so must not lose anything to the present master.
+    restore_check: Result<(), LogMismatch>,
 }
 
 impl Follower<'_> {
@@ -346,6 +353,12 @@ impl Follower<'_> {
             self.replication.offer_log(&mut stream).await?;
         }
         let master_log = joined?;
+        // A configured role says that a restored store is meant to follow. An election does not.
+        let restore_check = self.replication.refuse_if_restored(master_log.as_ref());
+        if self.replication.role.uses_elections() {
+            restore_check.clone()?;
+        }
+        self.restore_check = restore_check;
         let local_range = LogBounds::of(self.replication.store.log());
         // The offset from which the master lacks this slave's records.
         let mut lost_from = None;
@@ -418,6 +431,7 @@ impl Follower<'_> {
             Some(gap) = new_gap => CopyError::NeedsSnapshot(gap),
         };
         if copy.is_log_verified() {
+            self.restore_check = Ok(());
             self.compare_len = range::INITIAL_COMPARE_LEN;
         } else if matches!(error, CopyError::Closed) {
             // The master may have refused the requested offset because its log ended before that offset at startup.
@@ -457,6 +471,7 @@ impl Follower<'_> {
     }
 
     async fn truncate_and_restart(&self, mismatch: LogMismatch) -> Result<(), CopyError> {
+        self.restore_check.clone()?;
         let (replication, policy) = (self.replication.clone(), self.truncation_policy);
         let truncate = move || match mismatch {
             // If the divergence was found by comparing bytes, truncate at most one file's length. If the epochs prove

@@ -20,7 +20,7 @@ use crate::base::{PeerError, Target, boot_time, name_servers_of};
 
 use super::master::MasterAddresses;
 use super::role::{CommittedSetState, Event, Phase};
-use super::{Replication, blocking};
+use super::{Replication, blocking, majority};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Heartbeat interval while the master or the in-sync set is about to change.
@@ -119,6 +119,7 @@ impl Replication {
         // The name servers that have not answered their last heartbeat. They are skipped, so that a vanished server
         // does not delay the heartbeats to the others.
         let mut in_flight = BTreeSet::new();
+        let mut member_counts = BTreeMap::new();
         let mut last_sent = None::<Instant>;
         let heartbeat_loop = async {
             loop {
@@ -134,6 +135,7 @@ impl Replication {
                     Some(outcome) = calls.next() => {
                         let HeartbeatOutcome { server, .. } = &outcome;
                         in_flight.remove(server);
+                        self.follow_set_size(&outcome, &mut member_counts);
                         self.handle_answer(outcome, &mut logged);
                         continue;
                     }
@@ -143,6 +145,7 @@ impl Replication {
                 last_sent = Some(Instant::now());
                 let mut servers = name_servers_of(&self.config.get());
                 logged.replies.retain(|server, _| servers.contains(server));
+                member_counts.retain(|server, _| servers.contains(server));
                 servers.retain(|server| !in_flight.contains(server));
                 let leaving = false;
                 match self.send_heartbeats(&servers, leaving).await {
@@ -173,6 +176,26 @@ impl Replication {
             self.master.trouble().is_some() || !self.role.is_known()
         } else {
             self.slaves.proposes_change()
+        }
+    }
+
+    /// `member_counts` has the size of the set according to each name server that answers. The largest one counts, so
+    /// that an outdated name server cannot lower the majority.
+    fn follow_set_size(
+        &self,
+        outcome: &HeartbeatOutcome,
+        member_counts: &mut BTreeMap<String, usize>,
+    ) {
+        let answer = outcome.answer.as_ref().ok().and_then(Option::as_ref);
+        let count = answer.and_then(|answer| usize::try_from(answer.header.member_count?).ok());
+        let Some(count) = count else {
+            member_counts.remove(&outcome.server);
+            return;
+        };
+        member_counts.insert(outcome.server.clone(), count);
+        let largest = member_counts.values().copied().fold(count, usize::max);
+        if majority::follow(&self.config, largest) {
+            self.slaves.refresh(&self.config.get());
         }
     }
 

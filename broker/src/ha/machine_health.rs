@@ -152,12 +152,9 @@ impl Replication {
         if std::mem::replace(&mut *self.machine_health.last_fault.lock(), fault) == fault {
             return;
         }
-        // With elections, refusing writes makes producers look for the new master. With `ASYNC_FLUSH`, sends do not
-        // wait for the disk, and would not notice the hang without a refusal. With `SYNC_FLUSH` and no elections,
-        // producers already get a flush timeout.
-        let needs_refusal = self.role.uses_elections() || !self.store.log_store().is_sync_flush();
-        let refuses = fault == Some(MachineFault::HungDisk) && needs_refusal;
-        let refusal = refuses.then(|| Refusal {
+        // A flush timeout is not enough, because RocketMQ's producers count it as sent. A refusal makes them look for
+        // another master.
+        let refusal = (fault == Some(MachineFault::HungDisk)).then(|| Refusal {
             path: self.config.get().store.store_path_root_dir.clone(),
             reason: "the disk hangs".to_owned(),
             until_restart: false,

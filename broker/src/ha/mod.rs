@@ -15,6 +15,7 @@ mod frame;
 mod heartbeat;
 mod join;
 mod machine_health;
+mod majority;
 mod master;
 mod plain;
 pub(crate) mod port;
@@ -23,6 +24,7 @@ mod range;
 mod repair;
 mod repair_sources;
 mod restore;
+mod restored;
 mod role;
 mod role_files;
 #[cfg(test)]

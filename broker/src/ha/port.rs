@@ -36,8 +36,8 @@ pub(crate) fn listen(config: &BrokerConfig, client_port: u16) -> (u16, Result<Li
         let reason = format!("no slave can copy this broker: there is no port above {client_port}");
         return (ha_port, Err(reason));
     }
-    let bound = config.bind_ip().map_err(io::Error::other).and_then(|ip| {
-        let listener = Listener::try_from(TcpListener::bind(SocketAddr::new(ip, ha_port))?)?;
+    let bound = TcpListener::bind((config.bind_address, ha_port)).and_then(|socket| {
+        let listener = Listener::try_from(socket)?;
         Ok((listener.local_addr()?.port(), listener))
     });
     match bound {

@@ -9,6 +9,8 @@
 //!    difference near the start of the compared range may not be the first, so the result is `CompareMore`, and the
 //!    slave tries again with a larger `compare_len`.
 
+use std::path::PathBuf;
+
 use minimq_store::{CommitLog, Epoch, MOST_EPOCHS, PhysicalOffset, common_point};
 
 use super::frame::MasterLog;
@@ -80,6 +82,14 @@ pub(super) enum LogMismatch {
          the slave with an empty one"
     )]
     DiffersFromStart(i64),
+    /// Has the folder of this slave's store.
+    #[error(
+        "it runs on an older store, whereas {} was restored or promoted. This broker keeps that store, and copies \
+         nothing. To go on with it, stop the set, and move away the old data folders on all other machines of the set, \
+         as in \"If old folders have stayed\" in docs/operate/back-up.md. To give it up instead, move it away",
+        .0.display()
+    )]
+    Restored(PathBuf),
     #[error("its log begins at {first}, after the end of this slave's log, {end}")]
     Deleted { first: i64, end: i64 },
     #[error(

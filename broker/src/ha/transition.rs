@@ -35,13 +35,13 @@ use crate::state::{HANDLED_GROUP, Tables};
 use super::master::MasterAddresses;
 use super::role::{Action, Event, Phase, RoleMachine};
 use super::role_files::RoleFiles;
-use super::{Replication, blocking};
+use super::{Replication, blocking, majority};
 
 /// How long a new master waits for the old one's answer, and an old master for its last fsync.
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(1);
-/// The default of `haMaxTimeSlaveNotCatchup` in an elected set with no `brokerRole` configured. Such a master accepts
-/// sends even without a slave, so a lost slave should leave the in-sync set before waiting sends time out. Their
-/// timeout is 3 s, both at the broker and in RocketMQ's clients.
+/// The default of `haMaxTimeSlaveNotCatchup` in an elected set with no `brokerRole` configured. A lost slave should
+/// leave the in-sync set before waiting sends time out. Their timeout is 3 s, both at the broker and in RocketMQ's
+/// clients.
 const MAX_LAG_WITHOUT_ROLE_MS: u64 = 2000;
 /// The defaults with `quickFailover`.
 const QUICK_MAX_LAG_MS: u64 = 1500;
@@ -79,7 +79,7 @@ impl Role {
     pub(crate) fn apply_initial_role(files: &RoleFiles, config: &Config<BrokerConfig>) {
         let uses_elections = config.get().store.enable_controller_mode;
         let id = config.get().broker.broker_id;
-        Self::derive_defaults(config, files.fails_over_quickly(&config.get()));
+        Self::derive_defaults(config, files.role_as_master());
         match files.assigned() {
             Some(assigned) => apply_role(config, assigned.role, assigned.id),
             None if uses_elections => apply_role(config, BrokerRole::Slave, id),
@@ -87,7 +87,10 @@ impl Role {
         }
     }
 
-    pub(crate) fn derive_defaults(config: &Config<BrokerConfig>, quick_failover: bool) {
+    /// Sets the defaults that depend on the role. `config` must still have the configured `brokerRole`.
+    pub(crate) fn derive_defaults(config: &Config<BrokerConfig>, role_as_master: BrokerRole) {
+        majority::require_by_default(config);
+        let quick_failover = config.get().fails_over_quickly_as(role_as_master);
         // `WhenAlone::Succeeds` identifies an elected set with no `brokerRole` configured.
         if !config.is_given("haMaxTimeSlaveNotCatchup")
             && (quick_failover || WhenAlone::of(config) == WhenAlone::Succeeds)

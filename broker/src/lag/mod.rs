@@ -75,24 +75,11 @@ impl<'g> Measurement<'g> {
             expired: backlogs.iter().map(|backlog| backlog.expired).sum(),
         };
         backlogs.retain(|backlog| backlog.messages > 0);
-        let live_subscription = broker.clients.subscription(group, &topic);
-        let (flow, filter, active_ms) =
-            broker
-                .positions
-                .lag_history
-                .update(group, &topic, |series| {
-                    // The history remembers the filter, so that it is still known while the group is offline.
-                    if let Some((_message_model, subscription)) = &live_subscription {
-                        series.filter =
-                            subscription.as_ref().and_then(|known| known.filter.clone());
-                        series.active_ms = Some(sample.at_ms);
-                    }
-                    (
-                        series.add_sample(sample),
-                        series.filter.clone(),
-                        series.active_ms,
-                    )
-                });
+        let filter = broker.positions.last_filter(group, &topic);
+        let history = &broker.positions.lag_history;
+        let (flow, active_ms) = history.update(group, &topic, |series| {
+            (series.add_sample(sample), series.active_ms)
+        });
         Some(Self {
             group,
             topic,

@@ -13,7 +13,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use minimq_protocol::body::{FullTopicTable, TopicConfig};
+use minimq_protocol::body::{TopicConfig, TopicConfigWrapper};
 use minimq_protocol::internal::catalog::entries::Placement;
 use minimq_protocol::name::AUTO_CREATE_TOPIC;
 
@@ -64,7 +64,7 @@ pub(crate) struct CatalogCatchUp {
 
 impl Log {
     /// The topics to register with the name servers.
-    pub(crate) fn routed_topics(&self) -> FullTopicTable {
+    pub(crate) fn routed_topics(&self) -> TopicConfigWrapper {
         let mut body = self.tables().topics.to_body();
         let topics = &mut body.topic_config_table;
         topics.retain(|_, topic| !self.catch_up.is_unassigned(topic));

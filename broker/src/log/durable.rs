@@ -106,10 +106,16 @@ impl Log {
             .wait_flushed(PhysicalOffset(end), Box::new(on_flushed));
     }
 
-    /// Turns a slave timeout into an error if a failover may lose the message. RocketMQ producers would treat the
-    /// timeout as a success, whereas an error makes them resend.
+    /// Turns a timeout into an error if a power cut or a failover may lose the message. RocketMQ producers would treat
+    /// the timeout as a success, whereas an error makes them resend.
     pub(crate) fn outcome_for_producer(&self, result: WaitOutcome) -> WaitOutcome {
         let code = result?;
+        // An operator who has chosen `SYNC_FLUSH` gets RocketMQ's status. Other applications do not look for it.
+        if code == response::FLUSH_DISK_TIMEOUT && !self.config.is_given("flushDiskType") {
+            let reason = "the disk has not confirmed the message within syncFlushTimeout, so a power cut may lose it: \
+                          send it again";
+            return Err(Refusal::unavailable(RefusalKind::Unconfirmed, reason));
+        }
         let store_config = &self.config.get().store;
         let may_be_lost =
             || store_config.min_in_sync_replicas > 1 || self.check_changes_allowed().is_err();

@@ -184,7 +184,7 @@ fn import_table<V: Item>(
     now_ms: i64,
 ) -> Result<(), AtomicFileError> {
     let path = exports.path(name);
-    let named = |item: V| (item.name().to_owned(), item.into());
+    let named = |item: V| (item.name().to_owned(), item);
     let mut items: Entries<V> = built_in.into_iter().map(named).collect();
     let version = read_saved(&path, V::read)?.map(|(version, saved)| {
         items.extend(saved);
@@ -196,7 +196,7 @@ fn import_table<V: Item>(
     };
     let version = legacy::replay::<V>(&path, version, &mut items)?.unwrap_or(initial_version);
     for (name, entry) in &mut items {
-        for reason in V::remove_unsupported(&mut entry.extras) {
+        for reason in entry.remove_unsupported() {
             tracing::warn!(path = %path.display(), "{name} loses an attribute: {reason}");
         }
     }

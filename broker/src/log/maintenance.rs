@@ -54,18 +54,20 @@ impl Log {
     /// waiting message needs.
     ///
     /// - `reserve` is called with the maximum size of the next snapshot, to reserve disk space for it.
-    /// - `oldest_waiting` is called with the offset up to which the log is flushed and replicated. It returns the
-    ///   offset of the oldest waiting message that must be kept.
+    /// - `oldest_waiting` is called with the offset up to which the log is flushed and replicated. It also gets the
+    ///   offset from which the snapshot needs the log, if the tables come from one. It returns the offset of the oldest
+    ///   waiting message that must be kept.
     ///
     /// Does nothing if another thread holds the journal's lock.
     pub(crate) fn advance_retention(
         &self,
         reserve: impl FnOnce(i64),
-        oldest_waiting: impl FnOnce(i64) -> i64,
+        oldest_waiting: impl FnOnce(i64, Option<i64>) -> i64,
     ) {
         let log = self.store.log();
         self.journal.try_with_retention_needs(|needs| {
             let durable_end = log.flushed_offset().min(log.dispatch_limit()).get();
+            let snapshot_start = needs.snapshot.as_ref().map(|snapshot| snapshot.start);
             let snapshot_from = match needs.snapshot {
                 // The latest snapshot is not durable yet. If a power cut or a failover removes it, the previous
                 // snapshot is needed, so leave the retention limit unchanged.
@@ -80,7 +82,7 @@ impl Log {
             }
             if let Some(from) = snapshot_from {
                 let from = from
-                    .min(oldest_waiting(durable_end))
+                    .min(oldest_waiting(durable_end, snapshot_start))
                     .min(self.archive_from.load(Ordering::Acquire));
                 self.store.cleaner().keep_from(Some(PhysicalOffset(from)));
             }

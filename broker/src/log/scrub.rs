@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use minimq_common::config::Config;
 use minimq_store::Store;
-use minimq_store::internal::{ScrubPass, check_counters};
+use minimq_store::internal::ScrubPass;
 use tokio::task::JoinError;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -104,7 +104,11 @@ impl Scrub {
         *self.error.lock() = last_error;
         // A pass without new faults clears the warning. The first pass is an exception, because it may end before
         // anybody has seen the warning about faults found at startup.
-        let passes = check_counters(store).scrub_passes.load(Ordering::Relaxed);
+        let passes = store
+            .log_store()
+            .counters()
+            .scrub_passes
+            .load(Ordering::Relaxed);
         if fault_count(store) == faults_before && passes > 1 {
             self.cleared_faults.store(faults_before, Ordering::Relaxed);
         }
@@ -142,7 +146,7 @@ fn time_for(bytes: u64, rate: u64) -> Duration {
 /// The number of faults that startup, readers and the scrub have found in consume queues and index. Damage to the
 /// commit log is tracked separately.
 fn fault_count(store: &Store) -> u64 {
-    let counters = check_counters(store);
+    let counters = store.log_store().counters();
     [
         &counters.corrected_entries,
         &counters.rebuilt_queues,

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
-use minimq_protocol::body::{FullGroup, SubscriptionGroupConfig, TopicConfig};
+use minimq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use minimq_protocol::internal::attributes::Owner;
 use minimq_protocol::internal::limits::check_group;
 use minimq_protocol::name;
@@ -20,7 +20,7 @@ impl Metadata {
     /// topic has changed.
     pub(crate) fn set_groups(
         &self,
-        mut groups: Vec<FullGroup>,
+        mut groups: Vec<SubscriptionGroupConfig>,
     ) -> Result<(PendingChange, bool), Refusal> {
         let durability = self.log.capture_durability().with_forced_fsync();
         groups.iter().try_for_each(check_group)?;
@@ -29,10 +29,10 @@ impl Metadata {
         for group in &mut groups {
             let stored_attributes = self
                 .groups
-                .entry(&group.group_name)
-                .and_then(|known| known.extras.attributes);
-            let changes = group.extras.attributes.take().unwrap_or_default();
-            group.extras.attributes = Owner::Group.apply_changes(stored_attributes, &changes)?;
+                .get(&group.group_name)
+                .and_then(|known| known.attributes.clone());
+            let changes = group.attributes.take().unwrap_or_default();
+            group.attributes = Owner::Group.apply_changes(stored_attributes, &changes)?;
         }
         self.check_new_groups(&groups)?;
         let now_ms = self.clock.now_ms();
@@ -48,11 +48,11 @@ impl Metadata {
         let changes_retry_topic = !retry_topics.is_empty();
         let group_changes = groups.iter().map(|group| {
             groups_version = groups_version.next(now_ms);
-            Change::Group(groups_version, group.clone())
+            Change::Group(groups_version, group.clone().into())
         });
         let topic_changes = retry_topics.into_iter().map(|topic| {
             topics_version = topics_version.next(now_ms);
-            Change::Topic(topics_version, self.topics.with_current_extras(topic))
+            Change::Topic(topics_version, topic.into())
         });
         // Register with the name servers even if the write fails: a long list of changes spans several journal records,
         // so some retry topics may have changed before the failure.
@@ -70,7 +70,10 @@ impl Metadata {
         ))
     }
 
-    pub(crate) fn check_new_groups(&self, groups: &[FullGroup]) -> Result<(), Refusal> {
+    pub(crate) fn check_new_groups(
+        &self,
+        groups: &[SubscriptionGroupConfig],
+    ) -> Result<(), Refusal> {
         let names = groups.iter().map(|group| &*group.group_name);
         let added: HashSet<&str> = names.filter(|name| !self.groups.contains(name)).collect();
         added
@@ -81,10 +84,14 @@ impl Metadata {
     }
 
     /// Adds a group with the settings that it has on the broker named `from`. Does nothing if the group exists here.
-    pub(crate) fn copy_group(&self, mut group: FullGroup, from: &str) -> Result<(), Refusal> {
+    pub(crate) fn copy_group(
+        &self,
+        mut group: SubscriptionGroupConfig,
+        from: &str,
+    ) -> Result<(), Refusal> {
         check_group(&group)?;
-        let attributes = group.extras.attributes.take().unwrap_or_default();
-        group.extras.attributes = Owner::Group.apply_changes(None, &attributes)?;
+        let attributes = group.attributes.take().unwrap_or_default();
+        group.attributes = Owner::Group.apply_changes(None, &attributes)?;
         let name = group.group_name.clone();
         check_new_name(&name).map_err(Refusal::error)?;
         let mut writer = self.log.writer()?;

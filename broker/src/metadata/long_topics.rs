@@ -4,8 +4,9 @@
 //! The archive table records the retention of these topics, so that master and slaves keep their log files until the
 //! messages are archived.
 
-use minimq_protocol::body::FullTopic;
+use minimq_protocol::body::TopicConfig;
 use minimq_protocol::internal::attributes::RESERVE_TIME;
+use minimq_protocol::name;
 
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
@@ -18,7 +19,7 @@ impl Metadata {
     /// one is needed.
     pub(crate) fn plan_archive_table_change(
         &self,
-        topic: &FullTopic,
+        topic: &TopicConfig,
     ) -> Result<Option<Change>, String> {
         let config = self.config.to_arc();
         self.check_reserve_time(&config, topic)?;
@@ -34,7 +35,8 @@ impl Metadata {
         topic: &str,
         hours: i64,
     ) -> Option<Change> {
-        let hours = if hours > config.store.file_reserved_time {
+        let is_kept_by_moves = !self.has_archive && topic.starts_with(name::DLQ_PREFIX);
+        let hours = if hours > config.store.file_reserved_time && !is_kept_by_moves {
             hours
         } else {
             0
@@ -58,7 +60,7 @@ impl Metadata {
             let hours = tables.recorded_retention_hours(original_topic);
             // A retry topic with a `reserve.time` of its own keeps that time.
             let must_raise = hours > tables.recorded_retention_hours(retry_topic)
-                && topic_retention_hours(&self.topics.entry(retry_topic)?).is_none();
+                && topic_retention_hours(self.topics.get(retry_topic)?.as_ref()).is_none();
             must_raise.then(|| Change::Archive {
                 topic: retry_topic.to_owned(),
                 edit: ArchiveEdit::RetentionHours(hours),
@@ -80,7 +82,7 @@ impl Metadata {
             .try_for_each(|topic| self.check_reserve_time(config, topic))
     }
 
-    /// Refuses a configuration change under which the retention of topics or dead letters could not be met.
+    /// Refuses a configuration change under which the retention of topics could not be met.
     pub(crate) fn check_retention_keys(&self, changed: &BrokerConfig) -> Result<(), String> {
         if changed.store.file_reserved_time < self.config.get().store.file_reserved_time {
             self.check_reserve_times(changed)?;
@@ -92,9 +94,9 @@ impl Metadata {
     pub(crate) fn check_reserve_time(
         &self,
         config: &BrokerConfig,
-        topic: &FullTopic,
+        topic: &TopicConfig,
     ) -> Result<(), String> {
-        match RESERVE_TIME.number_in(&topic.extras.attributes) {
+        match RESERVE_TIME.number_in(&topic.attributes) {
             Some(hours) if !self.has_archive => config.check_retention_without_archive(
                 &format!("reserve.time of topic {}", topic.topic_name),
                 hours,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minimq_protocol::body::{FullGroup, SubscriptionGroupConfig};
+use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::code::response;
 use minimq_protocol::name;
 
@@ -35,7 +35,7 @@ impl Metadata {
         if let Some(known) = self.groups.get(group) {
             return Some(known);
         }
-        match self.add_group(&mut writer, (*created).clone().into()) {
+        match self.add_group(&mut writer, (*created).clone()) {
             Ok(()) => tracing::info!(group, "consumer group created"),
             // A refusal without a `kind` concerns the group itself, for example because of `maxGroups`. One with a
             // `kind` only means that the broker cannot write at the moment.
@@ -70,12 +70,12 @@ impl Metadata {
     pub(super) fn add_group(
         &self,
         writer: &mut Writer<'_, StoreLog>,
-        group: FullGroup,
+        group: SubscriptionGroupConfig,
     ) -> Result<(), Refusal> {
         self.check_room_for_groups(1)?;
         writer.write([Change::Group(
             self.groups.version().next(self.clock.now_ms()),
-            group,
+            group.into(),
         )])
     }
 

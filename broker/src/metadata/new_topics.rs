@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use minimq_common::acl::internal::is_retry_or_dlq_topic;
-use minimq_protocol::body::{FullTopic, TopicConfig};
+use minimq_protocol::body::TopicConfig;
 use minimq_protocol::code::response;
 use minimq_protocol::internal::catalog::entries::TopicEntry;
 use minimq_protocol::internal::catalog::setting::Kind;
@@ -116,11 +116,10 @@ impl Metadata {
         if let Some(existing) = self.topics.get(&topic.topic_name) {
             return Ok(existing);
         }
-        let full_topic = self.apply_catalog_entry(topic.into())?;
+        let topic = Arc::new(self.apply_catalog_entry(topic)?);
         self.check_room_for_topics(1)?;
         let version = self.topics.version().next(self.clock.now_ms());
-        let topic = full_topic.base.clone();
-        writer.write([Change::Topic(version, full_topic)])?;
+        writer.write([Change::Topic(version, topic.clone())])?;
         self.registration.topic_changed(&topic);
         tracing::info!(topic = %topic.topic_name, queues = topic.write_queue_nums, "topic created");
         Ok(topic)
@@ -128,7 +127,7 @@ impl Metadata {
 
     /// Refuses to auto-create a topic that the catalog lists, because the catalog decides which brokers have it. The
     /// exception is a retry or dead-letter topic, which is created with the catalog's attributes.
-    fn apply_catalog_entry(&self, mut topic: FullTopic) -> Result<FullTopic, Refusal> {
+    fn apply_catalog_entry(&self, mut topic: TopicConfig) -> Result<TopicConfig, Refusal> {
         let name = &topic.topic_name;
         let Some(entry) = self.log.tables().catalog.entry(&Kind::Topic.key(name)) else {
             return Ok(topic);

@@ -8,7 +8,7 @@
 use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_common::config::{Reading, Section};
 use minimq_common::properties_file::PropertiesFile;
-use minimq_protocol::body::{Attributes, FullTopic};
+use minimq_protocol::body::{Attributes, TopicConfig};
 use minimq_protocol::internal::attributes::RESERVE_TIME;
 use minimq_protocol::name;
 
@@ -55,13 +55,13 @@ pub(crate) fn changes_retention(changes: &Attributes) -> bool {
 impl Metadata {
     /// The reduction, if `new_hours` is less than the time for which the topic keeps its messages now.
     fn retention_reduction(&self, topic: &str, new_hours: i64) -> Option<RetentionReduction> {
-        let old_hours = self
-            .log
-            .tables()
-            .effective_retention_hours(&self.config.to_arc(), topic)
+        let (config, tables) = (self.config.to_arc(), self.log.tables());
+        let old_hours = tables
+            .promised_hours(&config, self.topics.get(topic)?.as_ref())
+            .max(tables.recorded_retention_hours(topic))
             // An earlier, higher `fileReservedTime` may still apply to the oldest messages.
             .max(self.log.former_retention_hours(topic));
-        (new_hours < old_hours && self.topics.contains(topic)).then(|| RetentionReduction {
+        (new_hours < old_hours).then(|| RetentionReduction {
             topic: topic.to_owned(),
             old_hours,
             new_hours,
@@ -70,11 +70,11 @@ impl Metadata {
 
     /// The reduction, if any, that a change of `reserve.time` causes. `topic` already has the new attribute. The caller
     /// writes the topic and its recorded retention.
-    pub(crate) fn retention_reduction_of(&self, topic: &FullTopic) -> Option<RetentionReduction> {
+    pub(crate) fn retention_reduction_of(&self, topic: &TopicConfig) -> Option<RetentionReduction> {
         let hours = self
             .log
             .tables()
-            .configured_retention_hours(&self.config.to_arc(), topic);
+            .promised_hours(&self.config.to_arc(), topic);
         self.retention_reduction(&topic.topic_name, hours)
     }
 
@@ -102,7 +102,7 @@ impl Metadata {
             return Vec::new();
         }
         let tables = self.log.tables();
-        let reduction_of = |(topic, entry): (String, FullTopic)| {
+        let reduction_of = |(topic, entry): (String, TopicConfig)| {
             // Skip system topics.
             self.check_name(&topic).ok()?;
             // `deadLetterReserveTime` overrides the recorded retention, so the configured retention applies.
@@ -112,7 +112,7 @@ impl Metadata {
                 && topic_retention_hours(&entry).is_none()
             {
                 tables.configured_retention_hours(&config, &entry)
-            } else if sets_log_retention {
+            } else if sets_log_retention && !tables.keeps_until_handled(&config, &entry) {
                 tables.effective_retention_hours(&config, &topic)
             } else {
                 return None;
@@ -190,7 +190,7 @@ impl Metadata {
         let groups = tables.offsets.groups_of(&reduction.topic);
         groups
             .iter()
-            .filter_map(|group| self.topics.entry(&name::retry_topic(group)))
+            .filter_map(|group| self.topics.get(&name::retry_topic(group)))
             .filter(|retry_topic| {
                 tables.recorded_retention_hours(&retry_topic.topic_name) == reduction.old_hours
             })

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use minimq_common::acl::internal::Rights;
-use minimq_protocol::body::{Attributes, FullTopic};
+use minimq_protocol::body::{Attributes, TopicConfig};
 use minimq_protocol::internal::attributes::{Owner, RESERVE_TIME};
 use minimq_protocol::internal::limits::check_topic;
 use minimq_protocol::name;
@@ -35,7 +35,7 @@ impl Metadata {
         Ok(())
     }
 
-    pub(crate) fn check_topics(&self, topics: &[FullTopic]) -> Result<(), Refusal> {
+    pub(crate) fn check_topics(&self, topics: &[TopicConfig]) -> Result<(), Refusal> {
         let mut names = HashSet::new();
         for topic in topics {
             self.check_name(&topic.topic_name)?;
@@ -69,19 +69,16 @@ impl Metadata {
     /// others are still set, and the error names one that was left out.
     pub(crate) fn set_supported_attributes(
         &self,
-        topic: &mut FullTopic,
+        topic: &mut TopicConfig,
         requested: Attributes,
     ) -> Result<(), Refusal> {
-        topic.extras.attributes = Some(requested);
+        topic.attributes = Some(requested);
         let retention_check = self.check_reserve_time(&self.config.get(), topic);
-        if let (Err(_), Some(kept)) = (&retention_check, &mut topic.extras.attributes) {
+        if let (Err(_), Some(kept)) = (&retention_check, &mut topic.attributes) {
             // Without `reserve.time`, the topic keeps its messages for as long as this broker can.
             kept.remove(RESERVE_TIME.key);
         }
-        match Owner::Topic
-            .remove_unsupported(&mut topic.extras.attributes)
-            .pop()
-        {
+        match Owner::Topic.remove_unsupported(&mut topic.attributes).pop() {
             Some(unsupported) => Err(unsupported.into()),
             None => retention_check.map_err(Refusal::error),
         }
@@ -90,7 +87,7 @@ impl Metadata {
     /// Creates or updates topics, after validating all of them.
     pub(crate) fn set_topics(
         &self,
-        mut topics: Vec<FullTopic>,
+        mut topics: Vec<TopicConfig>,
         rights: &Rights,
     ) -> Result<PendingChange, Refusal> {
         let durability = self.log.capture_durability().with_forced_fsync();
@@ -101,12 +98,9 @@ impl Metadata {
         let mut retention_reductions = Vec::new();
         let mut archive_changes = Vec::new();
         for topic in &mut topics {
-            let current_extras = self
-                .topics
-                .entry(&topic.topic_name)
-                .map(|known| known.extras);
-            let changes = topic.extras.attributes.take().unwrap_or_default();
-            topic.extras = current_extras.unwrap_or_default();
+            let changes = topic.attributes.take().unwrap_or_default();
+            let known = self.topics.get(&topic.topic_name);
+            topic.attributes = known.and_then(|known| known.attributes.clone());
             change_attributes(topic, &changes)?;
             if changes_retention(&changes) {
                 if let Some(reduction) = self.retention_reduction_of(topic) {
@@ -120,7 +114,7 @@ impl Metadata {
                 );
             }
             // Ignore the request's `order` flag: the name servers decide which topics are ordered.
-            Arc::make_mut(&mut topic.base).order = false;
+            topic.order = false;
         }
         let is_new: Vec<bool> = topics
             .iter()
@@ -132,7 +126,7 @@ impl Metadata {
         let now_ms = self.clock.now_ms();
         let changes = topics.iter().map(|topic| {
             version = version.next(now_ms);
-            Change::Topic(version, topic.clone())
+            Change::Topic(version, topic.clone().into())
         });
         // A long list of changes spans several journal records, so a failed write may still have changed some topics.
         // Register with the name servers in that case too.
@@ -141,7 +135,7 @@ impl Metadata {
             .inspect_err(|_| self.registration.changed())?;
         match &*topics {
             [] => {}
-            [topic] => self.registration.topic_changed(&topic.base),
+            [topic] => self.registration.topic_changed(&Arc::new(topic.clone())),
             _ => self.registration.changed(),
         }
         for (topic, new) in topics.iter().zip(is_new) {
@@ -150,7 +144,7 @@ impl Metadata {
                 read = topic.read_queue_nums,
                 write = topic.write_queue_nums,
                 perm = topic.perm,
-                message_type = topic.extras.message_type(),
+                message_type = topic.message_type(),
                 "topic {}",
                 if new { "created" } else { "changed" }
             );
@@ -194,11 +188,11 @@ impl Metadata {
 }
 
 pub(crate) fn change_attributes(
-    topic: &mut FullTopic,
+    topic: &mut TopicConfig,
     changes: &Attributes,
 ) -> Result<(), Refusal> {
-    let changed = Owner::Topic.apply_changes(topic.extras.attributes.take(), changes);
-    topic.extras.attributes =
+    let changed = Owner::Topic.apply_changes(topic.attributes.take(), changes);
+    topic.attributes =
         changed.map_err(|why| Refusal::error(format!("topic {}: {why}", topic.topic_name)))?;
     if changes
         .get("+queue.type")

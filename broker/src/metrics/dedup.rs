@@ -21,7 +21,7 @@ pub(super) fn write_metrics(broker: &Broker, writer: &mut Series<'_>) -> fmt::Re
     drop(family);
     let mut family = writer.family(
         "minimq_dedup_configured_seconds",
-        "The attribute dedup.window",
+        "The attribute dedup.window, or the default window for deduplication ids",
     )?;
     for window in &windows {
         family.add([("topic", &window.topic)], window.configured_s)?;

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
 use minimq_common::monitoring::Series;
-use minimq_store::internal::all_counters;
 use minimq_store::io::Space;
 
 use crate::services::Broker;
@@ -145,7 +144,7 @@ pub(super) fn write_send_and_store_counters(
     series: &mut Series<'_>,
 ) -> fmt::Result {
     let sends = broker.stats.send.snapshot();
-    let store_counters = all_counters(&broker.store);
+    let store_counters = broker.store.log_store().counters().snapshot();
     let with_metric_names = |subsystem, list: &[(&str, u64)]| -> Vec<(String, u64)> {
         let name = |(name, value): &(&str, u64)| (format!("minimq_{subsystem}_{name}"), *value);
         list.iter().map(name).collect()

@@ -28,7 +28,7 @@ use crate::log::damage::awaiting_repair_message;
 use crate::log::exports::Exports;
 use crate::log::journal::{Gap, GapCause, Journal, StoreLog};
 use crate::log::{import_files, restore_from_exports};
-use crate::selector::registered::{RegisteredFilters, StoredBefore};
+use crate::selector::registered::RegisteredFilters;
 use crate::state::Tables;
 
 #[cfg(test)]
@@ -136,12 +136,8 @@ impl Opener<'_> {
         let clock = &self.environment.clock;
         let store = Arc::new(self.open_store()?);
         let root = &config.store.store_path_root_dir;
-        let stored_before = StoredBefore {
-            newest_ms: store.dispatcher().store_timestamp(),
-            // A clean shutdown saves the SQL filters to their file after the last message.
-            file_is_newer: store.log_store().report().clean,
-        };
-        let filters = RegisteredFilters::load(root, config, clock.now_ms(), stored_before)?;
+        let newest_ms = store.dispatcher().store_timestamp();
+        let filters = RegisteredFilters::load(root, config, clock.now_ms(), newest_ms)?;
         let log = StoreLog::new(store.clone(), clock.clone(), Exports::open(root)?, root)?;
         let journal = Journal::open(log, Tables::empty(filters.into()))?;
         // Finding no journal is normal in a new store, or in one from RocketMQ. But if the JSON files are exports, this

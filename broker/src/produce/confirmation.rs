@@ -19,7 +19,7 @@ pub(crate) enum Wait {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Confirmation {
     pub(crate) wait: Wait,
-    /// The sender asked for replication, but no slave is available.
+    /// Replication is required, but no slave is available.
     lacks_slave: bool,
 }
 
@@ -27,14 +27,14 @@ impl Confirmation {
     pub(crate) fn of(plan: &Plan<'_>, durability: DurabilityWait) -> Self {
         let wait = if plan.created_topic {
             Wait::NewTopic
-        } else if plan.waits_for_store && durability.must_wait() {
+        } else if durability.must_wait() {
             Wait::Durability
         } else {
             Wait::Nothing
         };
         Self {
             wait,
-            lacks_slave: plan.waits_for_store && durability.lacks_slave,
+            lacks_slave: durability.lacks_slave,
         }
     }
 

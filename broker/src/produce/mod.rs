@@ -20,7 +20,7 @@ use minimq_store::{AppendMessage, AppendOutcome, Appended, Store};
 
 use crate::base::{Identity, Refusal, may_block};
 use crate::config::BrokerConfig;
-use crate::dedup::{Dedup, Skipped};
+use crate::dedup::{Dedup, Rule, Skipped};
 use crate::log::Log;
 use crate::log::records::{ROOM_TIMEOUT, wait_for_room};
 use crate::metadata::Metadata;
@@ -68,7 +68,7 @@ impl Sends {
             peer,
             now_ms: self.clock.now_ms(),
             last_topic: None,
-            dedup_window_ms: None,
+            dedup_rule: Rule::default(),
             created_topic: false,
         }
     }
@@ -81,21 +81,21 @@ impl Sends {
         messages: &[AppendMessage<'_>],
         outcomes: &mut Vec<AppendOutcome>,
     ) -> Skipped {
-        if plans.iter().all(|(_, plan)| plan.dedup_window_ms.is_none()) {
+        if plans.iter().all(|(_, plan)| plan.dedup_rule.is_none()) {
             self.append_all(messages, outcomes).await;
             return Skipped::new();
         }
         // Collect the half messages. Each counts as a new transaction only if deduplication does not skip it.
-        let mut windows_ms = Vec::with_capacity(messages.len());
+        let mut rules = Vec::with_capacity(messages.len());
         let mut half_messages = Vec::new();
         for (_, plan) in plans {
-            if plan.dedup_window_ms.is_some() && plan.topic == TRANS_HALF_TOPIC {
-                let message_index = windows_ms.len();
+            if plan.dedup_rule.is_some() && plan.topic == TRANS_HALF_TOPIC {
+                let message_index = rules.len();
                 half_messages.push((message_index, plan.header.topic));
             }
-            windows_ms.extend(std::iter::repeat_n(plan.dedup_window_ms, plan.count));
+            rules.extend(std::iter::repeat_n(plan.dedup_rule, plan.count));
         }
-        let skipped = Box::pin(self.dedup.append(messages, &windows_ms, outcomes)).await;
+        let skipped = Box::pin(self.dedup.append(messages, &rules, outcomes)).await;
         for (index, topic) in half_messages {
             if !skipped.contains_key(&index) {
                 self.stats.transactions.of(topic).begun();

@@ -12,6 +12,8 @@ use std::sync::Arc;
 use minimq_protocol::body::{TopicConfig, TopicFilterType};
 use minimq_protocol::code::response;
 use minimq_protocol::header::SendMessageRequest;
+use minimq_protocol::internal::BORN_TIMES_FIELD;
+use minimq_protocol::internal::dedup::{DEDUP_MARK, SentId};
 use minimq_protocol::properties::{
     MAX_PROPERTIES_LEN, Properties, PropertiesBuf, name as property,
 };
@@ -22,7 +24,7 @@ use minimq_store::AppendMessage;
 
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
-use crate::dedup;
+use crate::dedup::{self, Rule};
 use crate::log::records::{
     delay_target, illegal_message, room_for_properties, room_in_file, shrink_to_fit,
 };
@@ -45,12 +47,16 @@ pub(crate) struct SendMessage<'c> {
     pub(crate) version: i32,
     /// The address of the gRPC client, if a proxy has forwarded the send.
     pub(crate) sdk_peer: Option<SocketAddr>,
+    /// The text of [`BORN_TIMES_FIELD`].
+    pub(crate) born_times: Option<&'c str>,
 }
 
 /// A validated send, ready to be appended.
 #[derive(Debug)]
 pub(crate) struct Plan<'c> {
     born_host: SocketAddr,
+    /// For each message of a batch. Empty if all have the born time of the header.
+    born_times: Vec<i64>,
     pub(crate) header: SendMessageRequest<'c>,
     pub(crate) body: &'c [u8],
     /// The topic to store under. A system topic for a delayed, timed or half message.
@@ -59,13 +65,11 @@ pub(crate) struct Plan<'c> {
     pub(crate) sys_flag: i32,
     /// The range of the rewritten properties in `scratch`, a buffer that the sends of one read share.
     pub(crate) properties: Range<usize>,
-    /// Whether deduplication needs each message's index in the batch as a property. `scratch` then has one copy of the
-    /// shared properties for each index. The copies are consecutive and of equal length, and `properties` is the first.
-    has_batch_indexes: bool,
+    /// If deduplication adds properties to the messages of a batch: for each message, the range in `scratch` that
+    /// takes the place of `properties`. Otherwise empty.
+    properties_by_message: Vec<Range<usize>>,
     /// The queue id that the sender is told. For a waiting message it is that of the destination, unlike `queue_id`.
     pub(crate) answered_queue_id: i32,
-    /// Whether the sender waits for flush and replication (the property `WAIT`).
-    pub(crate) waits_for_store: bool,
     /// Whether the message has a sharding key, and so is consumed in order.
     pub(crate) ordered: bool,
     pub(crate) expects_reply: bool,
@@ -76,8 +80,24 @@ pub(crate) struct Plan<'c> {
     /// The message was sent to a retry topic, but becomes a dead letter because it has no attempts left, or no room for
     /// the properties of a retry.
     pub(crate) is_dead_letter: bool,
-    /// The topic's `dedup.window`.
-    pub(super) dedup_window_ms: Option<i64>,
+    /// `None` if no message of the send is deduplicated.
+    pub(crate) dedup_rule: Option<Rule>,
+}
+
+impl Plan<'_> {
+    /// The `DEDUP_ID` of a message of this send. An own id turns deduplication on. Retries and dead letters are never
+    /// repeats, so their ids are passed over.
+    fn accept_dedup_id<'s>(&mut self, sent: Properties<'s>) -> Option<SentId<'s>> {
+        let id = SentId::of(sent)?;
+        let mut prefixes = [name::RETRY_PREFIX, name::DLQ_PREFIX].into_iter();
+        if prefixes.any(|prefix| self.header.topic.starts_with(prefix)) {
+            return None;
+        }
+        if id.is_own() {
+            self.dedup_rule.get_or_insert(Rule::OwnIds);
+        }
+        Some(id)
+    }
 }
 
 /// Plans the sends of one socket read.
@@ -88,8 +108,8 @@ pub(crate) struct Planner<'p> {
     pub(crate) now_ms: i64,
     /// Caches the last topic that passed validation, since the next send is likely to use it too.
     pub(super) last_topic: Option<Arc<TopicConfig>>,
-    /// That topic's `dedup.window`.
-    pub(super) dedup_window_ms: Option<i64>,
+    /// That topic's rule.
+    pub(super) dedup_rule: Rule,
     /// Whether the topic of the current send was just auto-created, by this task or another.
     pub(super) created_topic: bool,
 }
@@ -107,6 +127,7 @@ impl Planner<'_> {
             body,
             version,
             sdk_peer,
+            born_times,
         } = request;
         if sdk_peer.is_some() || self.config.check_message_type {
             self.check_topic_rules(&header, body, sdk_peer.is_some())?;
@@ -118,20 +139,20 @@ impl Planner<'_> {
         };
         let plan = Plan {
             born_host: sdk_peer.unwrap_or(self.peer),
+            born_times: Vec::new(),
             body,
             topic: Cow::Borrowed(header.topic),
             queue_id,
             sys_flag: header.sys_flag | multi_tag,
             properties: 0..0,
             answered_queue_id: queue_id,
-            waits_for_store: true,
             ordered: false,
             expects_reply: false,
             due_ms: None,
             count: 1,
             is_dead_letter: false,
-            has_batch_indexes: false,
-            dedup_window_ms: self.dedup_window_ms,
+            properties_by_message: Vec::new(),
+            dedup_rule: Some(self.dedup_rule).filter(|rule| *rule != Rule::OwnIds),
             created_topic: std::mem::take(&mut self.created_topic),
             header,
         };
@@ -140,6 +161,9 @@ impl Planner<'_> {
         } else {
             self.plan_single(plan, version, scratch)?
         };
+        if let Some(text) = born_times.filter(|_| plan.header.batch) {
+            plan.born_times = parse_born_times(text, plan.count)?;
+        }
         // A single message to a retry topic is a consumer's retry. If it is too large, it is not refused, but becomes a
         // dead letter with fewer properties.
         match name::group_of_retry_topic(plan.header.topic).filter(|_| !plan.header.batch) {
@@ -203,13 +227,13 @@ impl Planner<'_> {
             let limit = usize::try_from(self.config.store.max_message_size).unwrap_or(0);
             topic_rules::check_bodies(header.batch, body, limit)?;
         }
-        let Some(topic) = self.sends.topics.entry(header.topic) else {
+        let Some(topic) = self.sends.topics.get(header.topic) else {
             return Ok(());
         };
         if is_from_grpc {
             topic_rules::check_queue(&topic, header.queue_id)?;
         }
-        match topic.extras.message_type() {
+        match topic.message_type() {
             Some(required) => topic_rules::check_type(required, header, body),
             None => Ok(()),
         }
@@ -272,17 +296,14 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Looks up or auto-creates the send's topic, and checks that it accepts sends. Also sets `dedup_window_ms` and
+    /// Looks up or auto-creates the send's topic, and checks that it accepts sends. Also sets `dedup_rule` and
     /// `created_topic`.
     fn resolve_topic(
         &mut self,
         header: &SendMessageRequest<'_>,
     ) -> Result<Arc<TopicConfig>, Refusal> {
-        let known = self.sends.topics.with_entry(header.topic, |topic| {
-            (topic.base.clone(), dedup::window_ms(&topic.extras))
-        });
-        let (known, window_ms) = known.unzip();
-        self.dedup_window_ms = window_ms.flatten();
+        let known = self.sends.topics.get(header.topic);
+        self.dedup_rule = known.as_deref().map(Rule::of).unwrap_or_default();
         // An existing topic has a valid name.
         if known.is_none() {
             name::validate_topic(header.topic)
@@ -358,9 +379,18 @@ impl Planner<'_> {
         // may do that twice on purpose, for example to postpone a message twice. So turn deduplication off, unless a
         // property distinguishes a deliberate second send from a retried request.
         if rewritten.has_replaced {
-            plan.dedup_window_ms.take_if(|_| {
+            plan.dedup_rule.take_if(|_| {
                 !dedup::can_deduplicate_resent(Properties::from_bytes(sent_properties))
             });
+        }
+        let mut with_mark = Vec::new();
+        if rewritten.has_dedup_id
+            && let Some(id) = plan.accept_dedup_id(Properties::from_bytes(sent_properties))
+        {
+            rewrite(sent_properties, &[(DEDUP_MARK, &id.mark())], &mut with_mark)?;
+            sent_properties = &with_mark;
+            scratch.truncate(rewritten.text.start);
+            rewritten.text = rewrite(sent_properties, &[cluster], scratch)?.text;
         }
         let mut without_priority = Vec::new();
         // Priority selects the queue, except in retry and dead-letter topics, where it is only kept as a property.
@@ -387,7 +417,6 @@ impl Planner<'_> {
                 plan.answered_queue_id = plan.queue_id;
             }
         }
-        plan.waits_for_store = rewritten.waits;
         plan.ordered = rewritten.ordered;
         // A retry keeps `REPLY_TO_CLIENT`, but its sender is a consumer, and not the client that waits for the reply.
         plan.expects_reply =
@@ -440,7 +469,7 @@ impl Planner<'_> {
             }
             plan.properties = rewrite(sent_properties, &destination, scratch)?.text;
             // With deduplication, the transaction is counted later, once the message is known not to be a duplicate.
-            if plan.dedup_window_ms.is_none() {
+            if plan.dedup_rule.is_none() {
                 self.sends.stats.transactions.of(plan.header.topic).begun();
             }
             plan.topic = Cow::Borrowed(name::TRANS_HALF_TOPIC);
@@ -586,12 +615,13 @@ impl Planner<'_> {
         if is_too_large || transactional || rewritten.delay_level > 0 {
             return Err(illegal());
         }
-        plan.waits_for_store = rewritten.waits;
         plan.properties = rewritten.text;
         plan.count = 0;
         if rewritten.is_timed {
             refuse_timer(Properties::new(&shared), self.now_ms, "a batch")?;
         }
+        let shared_id = plan.accept_dedup_id(Properties::new(&shared));
+        let mut has_dedup_ids = shared_id.is_some();
         for record in batch::records(plan.body) {
             let record = record
                 .map_err(|error| Refusal::new(response::MESSAGE_ILLEGAL, error.to_string()))?;
@@ -600,6 +630,9 @@ impl Planner<'_> {
                 self.now_ms,
                 "a batch",
             )?;
+            has_dedup_ids |= plan
+                .accept_dedup_id(Properties::from_bytes(record.properties))
+                .is_some();
             plan.count += 1;
         }
         if plan.count * shared.len().saturating_sub(EXEMPT_SHARED_BYTES) > limit {
@@ -616,17 +649,28 @@ impl Planner<'_> {
             ));
         }
         // Number the messages, so that an id shared by the whole batch does not make them duplicates of each other.
-        if plan.dedup_window_ms.is_some()
-            && dedup::needs_batch_index(Properties::new(&shared), plan.body)
-        {
-            plan.has_batch_indexes = true;
-            for index in 0..plan.count {
-                let added = [cluster, (dedup::BATCH_INDEX, &format!("{index:08}"))];
-                let range = rewrite(shared.as_bytes(), &added, scratch)?.text;
-                if index == 0 {
-                    plan.properties = range;
-                }
+        let needs_index = plan.dedup_rule.is_some_and(|rule| {
+            dedup::needs_batch_index(rule, Properties::new(&shared), plan.body)
+        });
+        if needs_index || has_dedup_ids {
+            for (index, record) in batch::records(plan.body).flatten().enumerate() {
+                let id = SentId::of(Properties::from_bytes(record.properties)).or(shared_id);
+                let mark = id.map(SentId::mark).unwrap_or_default();
+                let index = if needs_index {
+                    format!("{index:08}")
+                } else {
+                    String::new()
+                };
+                let added = [cluster, (dedup::BATCH_INDEX, &index), (DEDUP_MARK, &mark)];
+                plan.properties_by_message
+                    .push(rewrite(shared.as_bytes(), &added, scratch)?.text);
             }
+            // The longest decides whether the messages fit into a log file.
+            let longest = plan
+                .properties_by_message
+                .iter()
+                .max_by_key(|range| range.len());
+            plan.properties = longest.cloned().unwrap_or_default();
         }
         Ok(plan)
     }
@@ -659,14 +703,13 @@ impl Planner<'_> {
         }
         // `flatten` drops nothing: planning has already parsed every record.
         for (index, record) in batch::records(plan.body).flatten().enumerate() {
-            let mut properties = properties;
-            if plan.has_batch_indexes {
-                let start = plan.properties.start + index * properties.len();
-                properties = scratch
-                    .get(start..start + properties.len())
-                    .unwrap_or_default();
-            }
+            let own_range = plan.properties_by_message.get(index).cloned();
+            let properties = own_range
+                .and_then(|range| scratch.get(range))
+                .unwrap_or(properties);
+            let own_born_time = plan.born_times.get(index).copied();
             out.push(AppendMessage {
+                born_timestamp: own_born_time.unwrap_or(message.born_timestamp),
                 flag: record.flag,
                 body: record.body,
                 properties: record.properties,
@@ -675,6 +718,19 @@ impl Planner<'_> {
                 ..message
             });
         }
+    }
+}
+
+fn parse_born_times(text: &str, count: usize) -> Result<Vec<i64>, Refusal> {
+    let times = text.split(',').take(count + 1).map(str::parse);
+    match times.collect::<Result<Vec<_>, _>>() {
+        Ok(times) if times.len() == count => Ok(times),
+        _ => Err(Refusal::new(
+            response::MESSAGE_ILLEGAL,
+            format!(
+                "{BORN_TIMES_FIELD} must have a number for each of the batch's {count} messages"
+            ),
+        )),
     }
 }
 

@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use minimq_protocol::header::is_true;
+use minimq_protocol::internal::dedup::DEDUP_ID;
 use minimq_protocol::properties::{NAME_SEPARATOR, PAIR_SEPARATOR, name, priority_of};
 use minimq_protocol::timer::{WISHES as TIMER_PROPERTY_NAMES, Wish as TimerProperty};
 
@@ -15,8 +16,6 @@ use crate::waiting::invalid_timer_value;
 pub(crate) struct Rewritten {
     /// The range of the buffer that holds the rewritten properties.
     pub(crate) text: Range<usize>,
-    /// The property `WAIT`: whether the acknowledgement must wait for the flush and for replication.
-    pub(crate) waits: bool,
     /// 0 for none.
     pub(crate) delay_level: i32,
     pub(crate) is_half: bool,
@@ -26,6 +25,7 @@ pub(crate) struct Rewritten {
     /// The message requests a delivery time.
     pub(crate) is_timed: bool,
     pub(crate) priority: Option<i32>,
+    pub(crate) has_dedup_id: bool,
     /// One of the overrides has replaced or removed an existing property.
     pub(crate) has_replaced: bool,
 }
@@ -38,7 +38,6 @@ pub(crate) fn rewrite(
     buffer: &mut Vec<u8>,
 ) -> Result<Rewritten, Refusal> {
     let output_start = buffer.len();
-    let mut waits = true;
     let mut is_half = false;
     let mut ordered = false;
     let mut delay = None;
@@ -46,6 +45,7 @@ pub(crate) fn rewrite(
     let mut expects_reply = false;
     let mut is_timed = false;
     let mut priority = None;
+    let mut has_dedup_id = false;
     let mut has_replaced = false;
     for pair_end in memchr::memchr_iter(PAIR_SEPARATOR, text).chain([text.len()]) {
         let pair = text.get(pair_start..pair_end).unwrap_or_default();
@@ -67,8 +67,9 @@ pub(crate) fn rewrite(
             }
             continue;
         }
+        // With `WAIT=false`, RocketMQ confirms a send before the flush and the copies. We do not obey it, because some
+        // clients set it unasked, such as the starter for Spring Boot 2.1.1 to 2.2.1.
         if name == name::WAIT.as_bytes() {
-            waits = is_true(value);
             continue;
         }
         if name == name::DELAY.as_bytes() {
@@ -79,6 +80,8 @@ pub(crate) fn rewrite(
             ordered = true;
         } else if name == name::REPLY_TO_CLIENT.as_bytes() {
             expects_reply = true;
+        } else if name == DEDUP_ID.as_bytes() {
+            has_dedup_id = true;
         } else if name == name::PRIORITY.as_bytes() {
             priority = str::from_utf8(value).ok().and_then(priority_of);
         } else if TIMER_PROPERTY_NAMES
@@ -111,13 +114,13 @@ pub(crate) fn rewrite(
     };
     Ok(Rewritten {
         text: output_start..buffer.len(),
-        waits,
         delay_level,
         is_half,
         ordered,
         expects_reply,
         is_timed,
         priority,
+        has_dedup_id,
         has_replaced,
     })
 }
@@ -152,8 +155,7 @@ mod tests {
             &[("CLUSTER", "C1")],
         );
         assert_eq!(text, "a\u{1}b\u{2}TAGS\u{1}t\u{2}CLUSTER\u{1}C1");
-        assert!(!found.waits && !found.is_half);
-        assert!(rewritten("", &[]).1.waits);
+        assert!(!found.is_half);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use minimq_store::Store;
 use minimq_store::internal::QueueUsage;
 use tokio::time::Instant;
 
@@ -20,14 +21,27 @@ fn bytes_in_log(usage: QueueUsage) -> i64 {
     usage.bytes + usage.purged_bytes
 }
 
+/// Estimates the topic's size without reading the disk.
+pub(super) fn bytes_of_topic(store: &Store, topic: &str) -> i64 {
+    let queues = store.queues().of_topic(topic);
+    let usages = queues.iter().map(|queue| QueueUsage::from_memory(queue));
+    usages.map(bytes_in_log).sum()
+}
+
 impl Quotas {
-    /// Estimates the topic's size without reading the disk, if the last estimate is old.
+    /// An estimate of `bytes_of_topic`, as the topic's meter would count it.
+    pub(super) fn corrected_size(&self, topic: &str, estimate: i64) -> i64 {
+        let meters = self.meters.read();
+        let of_topics = meters.get(&(Owner::Topic, QuotaKind::LogBytes));
+        let meter = of_topics.and_then(|meters| meters.get(topic)).cloned();
+        drop(meters);
+        meter.map_or(estimate, |meter| meter.corrected(estimate))
+    }
+
     pub(super) fn measure_if_due(&self, topic: &str, meter: &Meter) {
         let is_due = meter.starts_measuring(Instant::now());
         if is_due {
-            let queues = self.store.queues().of_topic(topic);
-            let usages = queues.iter().map(|queue| QueueUsage::from_memory(queue));
-            meter.set_stored(usages.map(bytes_in_log).sum());
+            meter.set_stored(bytes_of_topic(&self.store, topic));
         }
     }
 

@@ -25,6 +25,21 @@ const BURST: Duration = Duration::from_millis(250);
 /// The reported rate is the average over this many complete seconds.
 const RATE_SECONDS: usize = 5;
 
+/// The amount that a quota allows, by where it comes from.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Limit {
+    Attribute(i64),
+    DiskShare(i64),
+}
+
+impl Limit {
+    pub(super) fn amount(self) -> i64 {
+        match self {
+            Self::Attribute(amount) | Self::DiskShare(amount) => amount,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Meter {
     owner: Owner,
@@ -37,6 +52,7 @@ pub(super) struct Meter {
 struct Bucket {
     /// Tokens per second, or bytes for `log.bytes`. At least 1.
     limit: i64,
+    is_disk_share: bool,
     balance: f64,
     refilled_at: Instant,
     used: i64,
@@ -87,6 +103,7 @@ impl Meter {
     pub(super) fn new(owner: Owner, name: &str, key: QuotaKind, limit: i64, now: Instant) -> Self {
         let bucket = Bucket {
             limit,
+            is_disk_share: false,
             balance: capacity(limit),
             refilled_at: now,
             used: 0,
@@ -114,8 +131,10 @@ impl Meter {
     }
 
     /// Changing the limit clears the debt, which might take hours to pay at a low rate.
-    pub(super) fn set_limit(&self, limit: i64) {
+    pub(super) fn set_limit(&self, limit: Limit) {
         let mut bucket = self.bucket.lock();
+        bucket.is_disk_share = matches!(limit, Limit::DiskShare(_));
+        let limit = limit.amount();
         if bucket.limit != limit {
             bucket.limit = limit;
             bucket.balance = capacity(limit);
@@ -133,9 +152,16 @@ impl Meter {
         due.map(|size| size.measured_at = Some(now)).is_some()
     }
 
+    pub(super) fn corrected(&self, estimate: i64) -> i64 {
+        let bucket = self.bucket.lock();
+        let correction = bucket.log_size.as_ref().map_or(1.0, |size| size.correction);
+        (estimate as f64 * correction) as i64
+    }
+
     pub(super) fn set_stored(&self, estimate: i64) {
+        let bytes = self.corrected(estimate);
         if let Some(size) = &mut self.bucket.lock().log_size {
-            size.bytes = (estimate as f64 * size.correction) as i64;
+            size.bytes = bytes;
         }
     }
 
@@ -179,6 +205,7 @@ impl Meter {
         let mut bucket = self.bucket.lock();
         bucket.refill(now);
         usage.limit = bucket.limit;
+        usage.is_disk_share = bucket.is_disk_share;
         usage.rate = bucket.recent[1..].iter().sum::<i64>() as f64 / RATE_SECONDS as f64;
         usage.used = bucket.used;
         usage.stored = bucket.log_size.as_ref().map(|size| size.bytes);
@@ -232,21 +259,31 @@ impl Exceeded {
     /// Uses the code `FLOW_CONTROL`, because RocketMQ's producers retry at once if they get `SYSTEM_ERROR`,
     /// `SYSTEM_BUSY` or `SERVICE_NOT_AVAILABLE`.
     pub(crate) fn to_refusal(&self) -> Refusal {
+        Refusal::new(response::FLOW_CONTROL, self.remark()).with_kind(RefusalKind::Quota)
+    }
+
+    fn remark(&self) -> String {
         let meter = &self.meter;
+        if meter.bucket.lock().is_disk_share {
+            return format!(
+                "topic {} holds most of the log, and the disk is nearly full. Its sends are refused, so that other \
+                 topics go on: `mqadmin cluster health` says how to make room",
+                meter.name
+            );
+        }
         let unit_and_advice = match meter.key {
             QuotaKind::LogBytes => {
                 ": raise it, or wait until the topic's oldest log files expire".to_owned()
             }
             _ => format!(" per second: try again in {} ms", self.wait_ms()),
         };
-        let remark = format!(
+        format!(
             "{} {} has used up its quota {}={}{unit_and_advice}",
             meter.owner.noun(),
             meter.name,
             meter.key.attribute().key,
             meter.limit(),
-        );
-        Refusal::new(response::FLOW_CONTROL, remark).with_kind(RefusalKind::Quota)
+        )
     }
 }
 
@@ -295,9 +332,9 @@ mod tests {
         assert_eq!(meter.time_to_repay_debt(now + SECOND), Some(9 * SECOND));
         // The 20 unused tokens reduce the debt from 36 to 16. Setting the same limit again does not clear it.
         meter.settle(41, 21);
-        meter.set_limit(4);
+        meter.set_limit(Limit::Attribute(4));
         assert_eq!(meter.time_to_repay_debt(now + SECOND), Some(4 * SECOND));
-        meter.set_limit(i64::MAX);
+        meter.set_limit(Limit::Attribute(i64::MAX));
         assert_eq!(meter.time_to_repay_debt(now + SECOND), None);
     }
 }

@@ -2,6 +2,7 @@
 //! its *owner* in the broker's metadata tables, while usage is tracked only in this broker's memory.
 
 mod consuming;
+mod disk_share;
 mod log_bytes;
 mod meter;
 mod sending;
@@ -20,8 +21,9 @@ use crate::log::{Log, PendingChange};
 use crate::state::Change;
 
 pub(crate) use consuming::Grant;
+use disk_share::DiskShare;
 pub(crate) use meter::Exceeded;
-use meter::Meter;
+use meter::{Limit, Meter};
 pub(crate) use sending::SendQuotas;
 
 /// Maximum number of accounts with quotas. Needed because deleting an account does not delete its quota.
@@ -59,6 +61,7 @@ pub(crate) struct Quotas {
     log: Arc<Log>,
     store: Arc<Store>,
     meters: RwLock<HashMap<(Owner, QuotaKind), MetersByName>>,
+    disk_share: RwLock<Option<DiskShare>>,
 }
 
 impl Quotas {
@@ -67,19 +70,35 @@ impl Quotas {
             log,
             store,
             meters: RwLock::default(),
+            disk_share: RwLock::default(),
         }
     }
 
-    fn limit(&self, owner: Owner, name: &str, kind: QuotaKind) -> Option<i64> {
+    fn limit(&self, owner: Owner, name: &str, kind: QuotaKind) -> Option<Limit> {
+        let of_attribute = self.limit_of_attribute(owner, name, kind);
+        let disk_share = (owner == Owner::Topic && kind == QuotaKind::LogBytes)
+            .then(|| self.disk_share_of(name))
+            .flatten();
+        let limits = [
+            of_attribute.map(Limit::Attribute),
+            disk_share.map(Limit::DiskShare),
+        ];
+        limits
+            .into_iter()
+            .flatten()
+            .min_by_key(|limit| limit.amount())
+    }
+
+    fn limit_of_attribute(&self, owner: Owner, name: &str, kind: QuotaKind) -> Option<i64> {
         let tables = self.log.tables();
         let attribute = kind.attribute();
         let limit = match owner {
             Owner::Topic => tables
                 .topics
-                .with_entry(name, |item| attribute.number_in(&item.extras.attributes))?,
+                .with_entry(name, |item| attribute.number_in(&item.attributes))?,
             Owner::Group => tables
                 .groups
-                .with_entry(name, |item| attribute.number_in(&item.extras.attributes))?,
+                .with_entry(name, |item| attribute.number_in(&item.attributes))?,
             Owner::Account => tables.account_quotas.limit(name, attribute.key),
         };
         // A limit of 0 or less counts as no quota. A slave can have such a value if its master is RocketMQ or an early
@@ -96,7 +115,13 @@ impl Quotas {
             .get(&(owner, kind))
             .and_then(|meters| meters.get(name).cloned());
         let meter = known.unwrap_or_else(|| {
-            let new = Arc::new(Meter::new(owner, name, kind, limit, Instant::now()));
+            let new = Arc::new(Meter::new(
+                owner,
+                name,
+                kind,
+                limit.amount(),
+                Instant::now(),
+            ));
             let mut all = self.meters.write();
             let meters = all.entry((owner, kind)).or_default();
             meters.entry(name.to_owned()).or_insert(new).clone()
@@ -124,23 +149,24 @@ impl Quotas {
 
     pub(crate) fn usage(&self, is_visible: impl Fn(Owner, &str) -> bool) -> Vec<QuotaUsage> {
         let tables = self.log.tables();
+        let mut topics = tables
+            .topics
+            .names_where(|topic| topic.attributes.is_some());
+        topics.extend(self.topic_with_disk_share());
         let owners = [
-            (
-                Owner::Topic,
-                tables
-                    .topics
-                    .names_by_extras(|extras| extras.attributes.is_some()),
-            ),
+            (Owner::Topic, topics),
             (
                 Owner::Group,
                 tables
                     .groups
-                    .names_by_extras(|extras| extras.attributes.is_some()),
+                    .names_where(|group| group.attributes.is_some()),
             ),
             (Owner::Account, tables.account_quotas.accounts()),
         ];
         let mut all = Vec::new();
-        for (owner, names) in owners {
+        for (owner, mut names) in owners {
+            names.sort();
+            names.dedup();
             for name in names.iter().filter(|name| is_visible(owner, name)) {
                 let meters = QuotaKind::ALL
                     .into_iter()
@@ -148,6 +174,10 @@ impl Quotas {
                 all.extend(meters.map(|meter| meter.usage(Instant::now())));
             }
         }
+        // Nobody has set a share of the disk, so it is of interest only once it limits.
+        all.retain(|usage| {
+            !usage.is_disk_share || usage.limited > 0 || usage.stored >= Some(usage.limit)
+        });
         all
     }
 

@@ -22,13 +22,14 @@ pub(crate) struct SendQuotas([Option<Arc<Meter>>; 5]);
 impl Quotas {
     pub(crate) fn of_sends(&self, topic: &str, account: Option<&str>) -> Option<SendQuotas> {
         let topics = &self.log.tables().topics;
-        let has_attributes =
-            topics.with_entry(topic, |topic| topic.extras.attributes.is_some()) == Some(true);
+        let may_have_quota = topics.with_entry(topic, |topic| topic.attributes.is_some())
+            == Some(true)
+            || self.disk_share_of(topic).is_some();
         // Retry and dead-letter topics are exempt: consumers send failed messages there.
-        if (!has_attributes && account.is_none()) || is_retry_or_dlq_topic(topic) {
+        if (!may_have_quota && account.is_none()) || is_retry_or_dlq_topic(topic) {
             return None;
         }
-        let topic_meter = |kind| has_attributes.then(|| self.meter(Owner::Topic, topic, kind))?;
+        let topic_meter = |kind| may_have_quota.then(|| self.meter(Owner::Topic, topic, kind))?;
         let account_meter = |kind| self.meter(Owner::Account, account?, kind);
         let meters = [
             topic_meter(QuotaKind::SendRate),
@@ -45,6 +46,11 @@ impl Quotas {
 }
 
 impl SendQuotas {
+    pub(crate) fn limits_rate(&self) -> bool {
+        let mut meters = self.0.iter().flatten();
+        meters.any(|meter| !matches!(meter.key, QuotaKind::LogBytes))
+    }
+
     pub(crate) fn check(&self) -> Result<(), Exceeded> {
         check_all(&self.0, Instant::now())
     }

@@ -3,15 +3,14 @@
 //! registers only its system topics, as neither readable nor writable.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use minimq_common::acl::internal::is_retry_or_dlq_topic;
-use minimq_protocol::body::FullTopic;
+use minimq_protocol::body::TopicConfig;
 use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::{name, perm};
 
 /// `topics` is the table to be registered. The broker's stored topics are not changed.
-pub(super) fn restrict_topics(topics: &mut BTreeMap<String, FullTopic>, state: SetState) {
+pub(super) fn restrict_topics(topics: &mut BTreeMap<String, TopicConfig>, state: SetState) {
     if state == SetState::Active {
         return;
     }
@@ -27,7 +26,6 @@ pub(super) fn restrict_topics(topics: &mut BTreeMap<String, FullTopic>, state: S
         .iter_mut()
         .filter(|(topic, _)| is_retired || !is_retry_or_dlq_topic(topic))
     {
-        let topic = Arc::make_mut(&mut topic.base);
         topic.perm &= if is_retired { 0 } else { !perm::WRITE };
         // Clearing the write permission is not enough: strictly ordered producers ignore it, and the admin command
         // `addWritePerm` sets it again.

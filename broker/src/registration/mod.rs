@@ -19,9 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
-use minimq_protocol::body::{
-    FullRegistration, FullTopic, FullTopicTable, TopicConfig, TopicFilterType,
-};
+use minimq_protocol::body::{RegisterBrokerBody, TopicConfig, TopicConfigWrapper, TopicFilterType};
 use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::{
     QueryDataVersionRequest, RegisterBrokerRequest, UnRegisterBrokerRequest,
@@ -36,8 +34,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::base::{
-    Call, Identity, LocalIdentity, PeerError, Peers, RegistrationAnswer, RegistrationExtras,
-    Target, Timings, in_thread, name_servers_of,
+    Call, Identity, PeerError, Peers, RegistrationAnswer, RegistrationExtras, Target, Timings,
+    in_thread, name_servers_of,
 };
 use crate::clients::FilterServerRegistry;
 use crate::config::BrokerConfig;
@@ -69,7 +67,6 @@ struct EncodedRegistration {
 pub(crate) struct Registrar {
     pub(crate) config: Arc<Config<BrokerConfig>>,
     pub(crate) identity: Arc<Identity>,
-    pub(crate) local_identity: Arc<LocalIdentity>,
     pub(crate) clock: Clock,
     pub(crate) started_ms: i64,
     pub(crate) timings: Timings,
@@ -391,9 +388,7 @@ impl Registrar {
                 order: !topic.order,
                 ..(*topic).clone()
             });
-            writer.write(
-                changed.map(|topic| Change::Topic(version, self.topics.with_current_extras(topic))),
-            )
+            writer.write(changed.map(|topic| Change::Topic(version, topic.into())))
         });
         if let Err(refusal) = written {
             tracing::warn!(error = %refusal.remark, "which topics are ordered is taken over at the next registration");
@@ -405,7 +400,7 @@ impl Registrar {
         if broker_id == MASTER_ID {
             return self.encode(self.log.routed_topics());
         }
-        let only_version = FullTopicTable {
+        let only_version = TopicConfigWrapper {
             data_version: self.topics.version(),
             topic_config_table: BTreeMap::new(),
         };
@@ -415,7 +410,7 @@ impl Registrar {
         }
     }
 
-    fn encode(&self, mut topics: FullTopicTable) -> EncodedRegistration {
+    fn encode(&self, mut topics: TopicConfigWrapper) -> EncodedRegistration {
         let config = self.config.to_arc();
         let wants_compression =
             config.broker.compressed_register && topics.topic_config_table.len() > 1;
@@ -423,9 +418,9 @@ impl Registrar {
         if let Some(set) = self.log.tables().catalog.broker_set(&self.identity.name) {
             draining::restrict_topics(&mut topics.topic_config_table, set.state);
         }
-        let body = FullRegistration {
-            filter_server_list: self.filter_servers.addresses(),
-            topics,
+        let body = RegisterBrokerBody {
+            filter_server_list: Some(self.filter_servers.addresses()),
+            topic_config_serialize_wrapper: topics,
         };
         let uncompressed = (!wants_compression).then(|| body.to_wire());
         let uncompressed = uncompressed.filter(|bytes| bytes.len() <= MAX_UNCOMPRESSED_LEN);
@@ -455,7 +450,7 @@ impl Registrar {
             .then(|| self.role.epoch());
         let config = self.config.get();
         let extras = RegistrationExtras {
-            fingerprint: &self.local_identity.fingerprint,
+            fingerprint: &self.identity.fingerprint,
             master_epoch,
             master_address: config.store.master_address.as_deref(),
             allows_anonymous: config.allows_anonymous(),
@@ -510,19 +505,16 @@ impl Registrar {
 
 /// If `brokerPermission` lacks read or write access, registers each topic with `brokerPermission` instead of the
 /// topic's own permission, and with default flags.
-fn mask_permissions(topics: &mut BTreeMap<String, FullTopic>, config: &BrokerConfig) {
+fn mask_permissions(topics: &mut BTreeMap<String, TopicConfig>, config: &BrokerConfig) {
     let permission = config.broker.broker_permission;
     if perm::is_readable(permission) && perm::is_writable(permission) {
         return;
     }
     for topic in topics.values_mut() {
-        topic.base = Arc::new(TopicConfig {
-            perm: permission,
-            topic_filter_type: TopicFilterType::SingleTag,
-            topic_sys_flag: 0,
-            order: false,
-            ..(*topic.base).clone()
-        });
+        topic.perm = permission;
+        topic.topic_filter_type = TopicFilterType::SingleTag;
+        topic.topic_sys_flag = 0;
+        topic.order = false;
     }
 }
 

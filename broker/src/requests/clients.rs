@@ -8,7 +8,7 @@ use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::Command;
 use minimq_protocol::body::{
     CheckClientRequestBody, ClientVersions, Connection as ConnectionBody, ConsumerConnection,
-    ConsumerIdList, Extended, GroupList, ProducerConnection, ProducerInfo, ProducerTableInfo,
+    ConsumerIdList, GroupList, ProducerConnection, ProducerInfo, ProducerTableInfo,
 };
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
@@ -119,15 +119,12 @@ fn connection_body(member: &Member) -> ConnectionBody {
     }
 }
 
-/// Extends RocketMQ's response body with the members' client library versions.
-fn with_versions<B>(body: B, members: &[Member]) -> Extended<B, ClientVersions> {
-    let mut extended: Extended<B, ClientVersions> = body.into();
-    for member in members {
-        if let Some(version) = &member.library_version {
-            extended.extras.insert(&member.client_id, version);
-        }
-    }
-    extended
+fn library_versions(members: &[Member]) -> ClientVersions {
+    let reported = members.iter().filter_map(|member| {
+        let version = member.library_version.as_ref()?;
+        Some((member.client_id.to_string(), version.to_string()))
+    });
+    reported.collect()
 }
 
 pub(crate) fn consumer_connections(
@@ -153,8 +150,9 @@ pub(crate) fn consumer_connections(
             .filter(|(topic, _)| rights.sees_topic(topic))
             .map(|(topic, subscription)| (topic.clone(), subscription.data.clone()))
             .collect(),
+        client_versions: library_versions(&view.members),
     };
-    Ok(success(request).with_body(with_versions(body, &view.members).to_wire()))
+    Ok(success(request).with_body(body.to_wire()))
 }
 
 /// The members of a producer group that the caller may see; `None` if there are none. Producer groups have no access
@@ -184,8 +182,9 @@ pub(crate) fn producer_connections(
         })?;
     let body = ProducerConnection {
         connection_set: members.iter().map(connection_body).collect(),
+        client_versions: library_versions(&members),
     };
-    Ok(success(request).with_body(with_versions(body, &members).to_wire()))
+    Ok(success(request).with_body(body.to_wire()))
 }
 
 pub(crate) fn all_producers(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {

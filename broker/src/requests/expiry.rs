@@ -56,9 +56,9 @@ pub(super) fn preview(broker: &Arc<Broker>, request: &Command, rights: &Rights) 
 /// would be refused.
 fn topic_reduction(broker: &Broker, name: &str, changes: &str) -> Option<RetentionReduction> {
     let changes = attribute_changes(changes).ok().filter(changes_retention)?;
-    let mut topic = broker.topics.entry(name)?;
-    topic.extras.attributes = Owner::Topic
-        .apply_changes(topic.extras.attributes, &changes)
+    let mut topic = Arc::unwrap_or_clone(broker.topics.get(name)?);
+    topic.attributes = Owner::Topic
+        .apply_changes(topic.attributes, &changes)
         .ok()?;
     broker.metadata.retention_reduction_of(&topic)
 }

@@ -2,9 +2,12 @@
 //! over its connection, and repeats the request periodically to stay registered. A changed list goes to the name
 //! servers at once.
 
+use minimq_common::listen::{host_of, is_loopback};
 use minimq_protocol::Command;
-use minimq_protocol::header::{JUDGES, RegisterFilterServerRequest, RegisterFilterServerResponse};
-use minimq_protocol::internal::gateway::OPEN_ACCESS_FIELD;
+use minimq_protocol::header::{
+    CONFINED, JUDGES, RegisterFilterServerRequest, RegisterFilterServerResponse,
+};
+use minimq_protocol::internal::gateway::{CHECKS_ACCESS_FIELD, OPEN_ACCESS_FIELD};
 use minimq_remoting::Connection;
 
 use crate::base::Refusal;
@@ -18,6 +21,13 @@ pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handle
     if !header.filter_server_addr.contains(':') {
         return Err(Refusal::error(format!(
             "filterServerAddr \"{}\" is not host:port",
+            header.filter_server_addr
+        )));
+    }
+    if request.ext.contains(CONFINED) && !is_loopback(host_of(&broker.identity.address)) {
+        return Err(Refusal::error(format!(
+            "this broker serves other machines, which cannot reach a filter server at {}. Give the filter server users \
+             (authenticationEnabled=true), or set its filterServerIP or bindAddress",
             header.filter_server_addr
         )));
     }
@@ -40,9 +50,14 @@ pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handle
         broker_id: broker.config.get().broker.broker_id,
     };
     let mut answer = success(request).with_header(&answer);
-    // Only mini-MQ's filter servers send `JUDGES`, and only they understand `OPEN_ACCESS_FIELD`.
-    if request.ext.contains(JUDGES) && broker.config.get().allows_anonymous() {
-        answer.ext.push(OPEN_ACCESS_FIELD, "true");
+    // Only mini-MQ's filter servers send `JUDGES`, and only they understand these fields.
+    if request.ext.contains(JUDGES) {
+        let config = broker.config.get();
+        if config.allows_anonymous() {
+            answer.ext.push(OPEN_ACCESS_FIELD, "true");
+        } else if config.broker.acl_enable || config.users.authentication_enabled {
+            answer.ext.push(CHECKS_ACCESS_FIELD, "true");
+        }
     }
     Ok(answer)
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use minimq_common::acl::internal::{AccessLevel, Rights};
 use minimq_protocol::Command;
-use minimq_protocol::body::{FullGroup, GroupsToSet};
+use minimq_protocol::body::{GroupsToSet, SubscriptionGroupConfig};
 use minimq_protocol::code::response;
 use minimq_protocol::header::{DeleteSubscriptionGroupRequest, GetSubscriptionGroupConfigRequest};
 
@@ -16,7 +16,7 @@ use super::settings::SettingChange;
 
 pub(super) fn parse_update(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     broker.log.refuse_on_slave()?;
-    let group = FullGroup::from_json(&request.body)
+    let group = SubscriptionGroupConfig::from_json(&request.body)
         .map_err(|error| Refusal::error(format!("the body is not a consumer group: {error}")))?;
     Ok(SettingChange::Groups(vec![group]))
 }
@@ -55,7 +55,7 @@ pub(super) fn parse_delete(broker: &Broker, request: &Command) -> Result<Setting
 /// group.
 pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: GetSubscriptionGroupConfigRequest<'_> = request.header()?;
-    let Some(group) = broker.groups.entry(header.group) else {
+    let Some(group) = broker.groups.get(header.group) else {
         let remark = format!("No group in this broker. group: {}", header.group);
         return Err(Refusal::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, remark));
     };

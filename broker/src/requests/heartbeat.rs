@@ -10,7 +10,6 @@ use minimq_remoting::Connection;
 
 use crate::base::{Refusal, check_length};
 use crate::clients::Member;
-use crate::clients::MemberTopic;
 use crate::metadata::retry_topic_flag;
 use crate::selector::sql;
 use crate::services::Broker;
@@ -98,6 +97,7 @@ pub(crate) fn heartbeat(
         rights: cx.rights.clone(),
         accepts_requests: !request.ext.contains(SDK_WITHOUT_STREAM),
         topics: Arc::default(),
+        pulls: false,
     };
     let mut consumers = Vec::from_iter(&data.consumer_data_set);
     consumers.retain(|consumer| !consumer.group_name.is_empty());
@@ -159,11 +159,7 @@ fn register_consumer(
     if let Some(settings) = settings.as_ref().filter(|_| !is_slave) {
         create_retry_topic(broker, consumer, settings.retry_queue_nums);
     }
-    let topics = consumer.subscription_data_set.iter();
-    let subscriber = Member {
-        topics: topics.map(MemberTopic::of).collect(),
-        ..member.clone()
-    };
+    let subscriber = member.as_consumer(consumer);
     let changed = broker.clients.register_consumer(consumer, subscriber);
     let subscriptions = consumer.subscription_data_set.iter();
     let registered = broker
@@ -176,6 +172,7 @@ fn register_consumer(
         }));
     if changed.membership {
         broker.positions.record_dropped_topics(group);
+        broker.positions.remember_filters(group);
     }
     if changed.duplicate_id {
         tracing::warn!(
@@ -186,7 +183,7 @@ fn register_consumer(
     if changed.mixed {
         tracing::warn!(
             group, client = %member.client_id,
-            "members of one group subscribe differently: messages may wait, or be dropped by another member's filter"
+            "members of one group subscribe differently: messages may wait until they agree"
         );
     }
     if changed.membership && settings.is_none_or(|s| s.notify_consumer_ids_changed_enable) {

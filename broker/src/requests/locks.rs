@@ -1,9 +1,11 @@
 //! Requests with which consumers lock and unlock queues. Both handlers run on the connection's task, so requests take
 //! effect in the order in which they were sent. An answer is sent once the change of the locks is durable.
 
+use std::collections::BTreeSet;
+
 use minimq_protocol::Command;
 use minimq_protocol::body::{LockBatchBody, LockBatchResponseBody};
-use minimq_protocol::header::FROM_FORMER_MEMBERS;
+use minimq_protocol::header::{FIFO_TOPICS, FROM_FORMER_MEMBERS};
 
 use crate::base::Refusal;
 use crate::consume::Takeover;
@@ -47,6 +49,16 @@ pub(crate) fn lock(
         let members = members.map(|member| member.client_id.to_string()).collect();
         takeover = Takeover::FromFormerMembers { members };
         answer = answer.with_ext(FROM_FORMER_MEMBERS, "true");
+    }
+    let mut topics = BTreeSet::from_iter(body.mq_set.iter().map(|queue| &*queue.topic));
+    topics.retain(|topic| {
+        broker
+            .topics
+            .get(topic)
+            .is_some_and(|topic| topic.is_fifo())
+    });
+    if !topics.is_empty() {
+        answer = answer.with_ext(FIFO_TOPICS, &Vec::from_iter(topics).join(","));
     }
     let (change, lock_ok_mq_set) = broker.locking.lock(body, &takeover)?;
     let granted = LockBatchResponseBody { lock_ok_mq_set };

@@ -10,13 +10,15 @@ use minimq_protocol::header::{
     QueryConsumerOffsetResponse, SearchOffsetRequest, SearchOffsetResponse,
     UpdateConsumerOffsetRequest,
 };
-use minimq_protocol::internal::{BY_CONSUMER_FIELD, SEEK_FIELD, STARTED_MS_AGO_FIELD};
+use minimq_protocol::internal::{
+    BY_CONSUMER_FIELD, FROM_BEGINNING_FIELD, SEEK_FIELD, STARTED_MS_AGO_FIELD, STRICT_END_FIELD,
+};
 use minimq_protocol::{Command, Language};
 use minimq_remoting::{CloseReason, Connection};
 use minimq_store::{QueueOffset, StoreError};
 
 use crate::base::Refusal;
-use crate::consume::positions::{CommitKind, GroupQueue, Lookup};
+use crate::consume::positions::{CommitKind, EndRule, GroupQueue, Lookup};
 use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, RequestContext, success, was_forwarded};
@@ -90,9 +92,12 @@ pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) -> Result
     let positions = &cx.broker.positions;
     // All clients of a slave share its connection, so one client's query says nothing about the next commit there.
     if !was_forwarded(&request) {
-        positions.record_query(&mut cx.session.reads, queue);
+        positions.record_query(&mut cx.session.reads, queue, end_rule_of(&request));
     }
     let Some(offset @ 0..) = positions.committed(group, topic, queue_id) else {
+        if request.ext.contains(FROM_BEGINNING_FIELD) {
+            positions.announce_start_at_beginning(group, topic);
+        }
         return cx.run_blocking(request, query_without_offset);
     };
     cx.ok_with(request.id(), &QueryConsumerOffsetResponse { offset });
@@ -107,12 +112,13 @@ pub(crate) fn query(cx: &mut RequestContext<'_, '_>, request: Command) -> Result
 fn query_without_offset(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: QueryConsumerOffsetRequest<'_> = request.header()?;
     let queue = GroupQueue::new(header.consumer_group, header.topic, header.queue_id);
+    let rule = end_rule_of(request);
     let age_ms = request.ext.get(STARTED_MS_AGO_FIELD);
     if let Some(age_ms) = age_ms.and_then(|age| age.parse().ok()) {
         let since_ms = broker.clock.now_ms().saturating_sub(age_ms);
-        broker.positions.start_as_announced(queue, since_ms)?;
+        broker.positions.start_as_announced(queue, since_ms, rule)?;
     } else if header.set_zero_if_not_found != Some(false)
-        && let Some(default) = broker.positions.default_offset(queue)
+        && let Some(default) = broker.positions.default_offset(queue, rule)
     {
         // After `query` found no offset, a pull of another queue may have stored the group's start offsets for all
         // queues. `default_offset` then mistakes this queue for a newly added one and returns its beginning, so prefer
@@ -220,4 +226,12 @@ pub(crate) fn clone_group(
 ) -> Result<PendingResponse, Refusal> {
     let change = broker.positions.clone_group(&request.header()?)?;
     Ok(PendingResponse::after(change, success(request)))
+}
+
+pub(super) fn end_rule_of(request: &Command) -> EndRule {
+    if request.ext.contains(STRICT_END_FIELD) {
+        EndRule::Strict
+    } else {
+        EndRule::UnlessYoung
+    }
 }

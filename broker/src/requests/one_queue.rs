@@ -41,14 +41,23 @@ pub(crate) fn move_queue_offset(
     check_versions(&members)?;
     if header.dead_letter {
         let message_location = (topic, queue_id, header.from);
+        let attempts = broker
+            .log
+            .tables()
+            .with_in_flight_queue((group, topic), queue_id, |queue| {
+                queue.pending_at(header.from)
+            })
+            .flatten()
+            .filter(|run| run.attempts > 0)
+            .map_or(Attempts::OneMore, |run| {
+                Attempts::Exhausted(run.attempts as i32)
+            });
         // No need to wait for the dead letter to be durable: the answer waits for the offset's record, which is later
         // in the log.
-        let _ = broker.retries.dead_letter(
-            group,
-            message_location,
-            Attempts::OneMore,
-            DEAD_LETTER_REASON,
-        )?;
+        let _ =
+            broker
+                .retries
+                .dead_letter(group, message_location, attempts, DEAD_LETTER_REASON)?;
     }
     let new_offsets = [(queue_id, header.to)].into();
     let change = if let Some(cursor) = broker
@@ -89,7 +98,7 @@ pub(crate) fn move_queue_offset(
         offset: None,
     };
     let offsets = ResetOffsetBody { offset_table };
-    notify_members(&members, &notice, &offsets, request.language);
+    notify_members(broker, &members, &notice, &offsets, request.language);
     let from = header.from;
     let to = header.to;
     tracing::info!(group, topic, queue_id, from, to, "offset moved on request");

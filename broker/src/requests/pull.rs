@@ -47,6 +47,7 @@ pub(crate) fn pull(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<
     let header: PullMessageRequest<'_> = command.header()?;
     let request = PullRequest {
         for_group: command.ext.get(FOR_GROUP),
+        connection: cx.answers.connection().id(),
         peer,
         rights: &cx.rights,
         header: &header,
@@ -96,6 +97,11 @@ fn decide(
         Err(error) => return Outcome::Refused(read_refusal(&error)),
     };
     if may_wait && plan.response_code(fetched.result.status) == response::PULL_NOT_FOUND {
+        plan.is_stopped = plan.offset < fetched.result.max_offset.get()
+            && pulls
+                .clients
+                .contest((&plan.group, &plan.topic), &plan.reader)
+                .is_some();
         let admitted = match plan.sub_version {
             // The filter came with a heartbeat, and its memory is counted with the group's subscription.
             Some(_) => Ok(Admission::default()),

@@ -6,20 +6,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minimq_protocol::Command;
 use minimq_protocol::body::BatchAckRequest;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
-    AckMessageRequest, BEGIN_ONLY, ChangeInvisibleTimeRequest, EXISTING_GROUP, LAST_ERROR,
-    LONGEST_INVISIBLE_MS, MOST_RECEIVED, PopMessageRequest, PopMessageResponse, ReceiptHandle,
-    STALE,
+    ANNOUNCES_TRIALS, AckMessageRequest, BEGIN_ONLY, BEGIN_TRIAL, ChangeInvisibleTimeRequest,
+    EXISTING_GROUP, FETCH_AHEAD, LAST_ERROR, LONGEST_INVISIBLE_MS, MOST_FETCHED_AHEAD,
+    MOST_RECEIVED, PopMessageRequest, PopMessageResponse, ReceiptHandle, STALE, TRIAL,
 };
 use minimq_protocol::internal::QUEUE_ENDS_FIELD;
+use minimq_protocol::{Command, Language};
 use minimq_remoting::Responder;
 use tokio::time::Instant;
 
 use crate::base::Refusal;
-use crate::clients::{Admission, compile_request_filter};
+use crate::clients::{
+    Admission, CarriedFilter, FilterUser, Reader, Receive, compile_request_filter,
+};
 use crate::consume::receive::{
     DeliveryHandle, MAX_ACKS_PER_REQUEST, ReceiveRequest, ReceivedBatch, SettleReceiver,
     SettleResult, Settlement, Start,
@@ -28,6 +30,7 @@ use crate::services::Broker;
 use crate::state::MAX_QUEUES;
 
 use super::context::{Handled, PendingResponse, RequestContext, reserve_request_bytes, success};
+use super::offsets::end_rule_of;
 use super::sdk_client::{record_client_activity, sdk_identity};
 
 const MAX_POLL_MS: i64 = 600_000;
@@ -61,9 +64,10 @@ fn start_position(request: &Command, header: &PopMessageRequest<'_>) -> Result<S
     if header.init_mode == 0 {
         return Ok(Start::Beginning);
     }
+    let rule = end_rule_of(request);
     // The client may pass the end offsets that the queues had when it started, so that it misses no message sent since.
     let Some(ends) = request.ext.get(QUEUE_ENDS_FIELD) else {
-        return Ok(Start::End);
+        return Ok(Start::End(rule));
     };
     let ends = ends.split(',').take(MAX_QUEUES as usize).map(str::parse);
     let ends = ends.collect::<Result<_, _>>().map_err(|_| {
@@ -74,7 +78,59 @@ fn start_position(request: &Command, header: &PopMessageRequest<'_>) -> Result<S
             ),
         )
     })?;
-    Ok(Start::InitialEndOffsets(ends))
+    Ok(Start::InitialEndOffsets(ends, rule))
+}
+
+fn wanted_count(request: &Command, header: &PopMessageRequest<'_>) -> Result<i64, Refusal> {
+    let Some(text) = request.ext.get(FETCH_AHEAD) else {
+        return check_range(
+            "maxMsgNums",
+            header.max_msg_nums.into(),
+            1,
+            MOST_RECEIVED.into(),
+        );
+    };
+    let count = text.parse().map_err(|_| {
+        Refusal::new(
+            response::INVALID_PARAMETER,
+            format!("{FETCH_AHEAD} must be a number"),
+        )
+    })?;
+    check_range(FETCH_AHEAD, count, 1, MOST_FETCHED_AHEAD.into())
+}
+
+/// Makes the request's filter count for its group, so that other members skip nothing that this one wants.
+fn register_reader(
+    cx: &RequestContext<'_, '_>,
+    request: &Command,
+    header: &PopMessageRequest<'_>,
+) -> Result<Reader, Refusal> {
+    let (broker, connection) = (cx.broker, cx.connection());
+    let identity = sdk_identity(request);
+    let carried = CarriedFilter {
+        group: header.consumer_group,
+        topic: header.topic,
+        expression_type: header.exp_type,
+        text: header.exp.unwrap_or("*"),
+    };
+    let receive = Receive {
+        user: match identity {
+            Some(_) if request.language == Language::Http => {
+                FilterUser::HttpWorkers(connection.id())
+            }
+            _ => FilterUser::Consumer(connection.id()),
+        },
+        client_id: &|| match identity {
+            Some((_, client_id)) => format!("{client_id:.255}").into(),
+            None => connection.peer().to_string().into(),
+        },
+        wait_ms: header.poll_time.clamp(0, MAX_POLL_MS),
+        invisible_ms: header.invisible_time,
+    };
+    let limit = broker.config.get().max_subscription_bytes.0;
+    broker
+        .clients
+        .reader_of_receive(carried, &receive, broker.clock.now_ms(), limit)
 }
 
 pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Result<(), Refusal> {
@@ -85,12 +141,7 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
     if request.ext.contains(EXISTING_GROUP) {
         broker.metadata.check_group_exists(header.consumer_group)?;
     }
-    let count = check_range(
-        "maxMsgNums",
-        header.max_msg_nums.into(),
-        1,
-        MOST_RECEIVED.into(),
-    )?;
+    let count = wanted_count(request, &header)?;
     let uses_filter_server = false;
     let receive_request = ReceiveRequest {
         connection: cx.connection().clone(),
@@ -115,8 +166,10 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
             uses_filter_server,
             &broker.config.get(),
         )?,
+        reader: register_reader(cx, request, &header)?,
         in_order: header.order,
         auto_renew: header.auto_renew,
+        announces_trials: request.ext.contains(ANNOUNCES_TRIALS),
         max_retries: header.max_reconsume_times,
         attempt_id: header
             .attempt_id
@@ -184,8 +237,15 @@ fn respond(responder: Responder, invisible_time: i64, revive_qid: i32, batch: &R
         rest_num: batch.remaining,
         start_offset_info: Some(&starts),
         msg_offset_info: Some(&offsets),
+        in_order: batch.is_in_order.then_some(true),
     };
     let records: &[Bytes] = &batch.records;
+    if batch.is_trial_pending {
+        let answer = Command::response(responder.request(), response::SUCCESS)
+            .with_header(&header)
+            .with_ext(TRIAL, "true");
+        return responder.respond_with_slices(answer, records);
+    }
     responder.respond_head(response::SUCCESS, Some("FOUND"), Some(&header), records);
 }
 
@@ -300,8 +360,7 @@ fn settle(
     Ok(())
 }
 
-const REDELIVERED: &str =
-    "the receipt handle is stale: the message was handed out again after its invisible time";
+const REDELIVERED: &str = "the receipt handle is stale: the message was retried, or handed out again after its invisible time";
 const NOT_IN_FLIGHT: &str = "the receipt handle is stale: the message is not in flight, since the group was reset, the \
     topic deleted or the master changed";
 
@@ -457,6 +516,7 @@ pub(crate) fn change_invisible_time(
                 max_retries: Some(-1),
                 why,
             },
+            Some(BEGIN_TRIAL) => Settlement::BeginTrial,
             Some(_) => {
                 return Err(Refusal::new(
                     response::INVALID_PARAMETER,

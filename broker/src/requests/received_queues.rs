@@ -26,13 +26,6 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
         .remaining_capacity(group, &broker.config.get())
         <= 0;
     for topic in topics {
-        // Whether this is a FIFO topic that the group receives without ordering.
-        let unordered = broker
-            .receives
-            .workers
-            .unordered
-            .lock()
-            .contains(&(group.into(), topic.clone()));
         for queue_id in broker
             .log
             .tables()
@@ -57,7 +50,6 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
                 .filter(|_| stats.in_flight + stats.waiting > 0)
                 .unwrap_or(0);
             stats.queue = MessageQueue::new(&*topic, &broker.identity.name, queue_id);
-            stats.unordered = unordered;
             stats.at_limit = at_limit;
             queues.push(stats);
         }

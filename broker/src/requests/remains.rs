@@ -229,8 +229,12 @@ impl RemainsCounter<'_> {
                     .iter()
                     .map(|range| range.end - range.start)
                     .sum();
+                let (config, tables) = (self.broker.config.to_arc(), self.broker.log.tables());
+                let expires = (self.broker.topics.get(topic))
+                    .is_some_and(|entry| !tables.keeps_until_handled(&config, &entry));
                 item.ends_ms = unhandled_ranges
                     .last()
+                    .filter(|_| expires)
                     .and_then(|last| self.expiry_ms(topic, 0, last.end - 1));
                 self.add_if_nonempty(item);
                 // The broker writes dead letters only to queue 0, but a producer may have sent directly to the others.

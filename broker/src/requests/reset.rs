@@ -9,6 +9,7 @@ use std::time::Duration;
 use minimq_protocol::body::{ConsumeType, GetConsumerStatusBody, MessageQueue, ResetOffsetBody};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{GetConsumerStatusRequest, ResetOffsetRequest};
+use minimq_protocol::internal::SEEK_TIME_FIELD;
 use minimq_protocol::{Command, Language};
 
 use crate::base::Refusal;
@@ -95,6 +96,7 @@ fn encode_for(language: Language, offsets: &ResetOffsetBody) -> Vec<u8> {
 }
 
 pub(super) fn notify_members(
+    broker: &Broker,
     members: &[Member],
     header: &ResetOffsetRequest<'_>,
     offsets: &ResetOffsetBody,
@@ -107,6 +109,7 @@ pub(super) fn notify_members(
             _ => member.language,
         };
         let notice = Command::request_with(request::RESET_CONSUMER_CLIENT_OFFSET, header)
+            .with_ext(SEEK_TIME_FIELD, &broker.clock.now_ms().to_string())
             .with_body(encode_for(language, offsets))
             .with_serialize(member.connection.peer_serialize());
         if let Err(error) = member.connection.oneway(notice) {
@@ -246,7 +249,7 @@ pub(crate) fn reset(broker: &Arc<Broker>, command: &Command) -> Result<PendingRe
     let body = ResetOffsetBody {
         offset_table: table,
     };
-    notify_members(&members, &header, &body, command.language);
+    notify_members(broker, &members, &header, &body, command.language);
     tracing::info!(
         group,
         topic = topic_name,

@@ -47,7 +47,7 @@ fn evict_unauthorized(broker: &Broker) {
             let topics = member
                 .topics
                 .iter()
-                .map(|topic| AccessLevel::Consume.on_topic(&topic.name));
+                .map(|topic| AccessLevel::Consume.on_topic(topic));
             let needed = topics.chain([AccessLevel::Consume.on_group(&group)]);
             if member.rights.require(needed).is_err()
                 && clients.unregister_consumer(&group, &member.connection)

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use minimq_protocol::header::{
     DescribeForSdkRequest, DescribeForSdkResponse, GROUP_SETTINGS, LARGEST_BODY, SdkCaller,
 };
+use minimq_protocol::internal::LARGE_BATCH_FIELD;
 use minimq_protocol::internal::attributes::DEDUP_WINDOW;
 use minimq_protocol::internal::dedup::WINDOW_FIELD;
 use minimq_protocol::{Command, name};
@@ -18,7 +19,7 @@ use crate::consume::receive::retry_backoff_ms;
 use crate::metadata::Wanted;
 use crate::services::Broker;
 
-use super::context::{Handled, PendingResponse, RequestContext, success};
+use super::context::{Handled, PendingResponse, RequestContext, account_of, success};
 use super::outgoing::copy_missing_group;
 
 /// The queue count of an auto-created topic: the default of RocketMQ's producers.
@@ -37,7 +38,7 @@ pub(crate) fn serve(cx: &mut RequestContext<'_, '_>, request: Command) -> Result
 /// Returns a group's full settings to another broker, which lacks the group.
 fn group_settings(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
     let group = request.ext.get("consumerGroup").unwrap_or_default();
-    match cx.broker.groups.entry(group) {
+    match cx.broker.groups.get(group) {
         Some(settings) => Ok(success(request).with_body(settings.to_wire())),
         None => Err(cx.broker.metadata.group_missing(group)),
     }
@@ -69,16 +70,16 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
         broker.metadata.topic_for_send(Wanted {
             topic,
             default_topic: name::AUTO_CREATE_TOPIC,
-            queues: DEFAULT_QUEUES,
+            queues: header.new_topic_queues.unwrap_or(DEFAULT_QUEUES),
             unit_mode: false,
         })?;
     }
     let topic = header
         .topic
-        .and_then(|topic| broker.topics.entry(topic))
+        .and_then(|topic| broker.topics.get(topic))
         .unwrap_or_default();
     let mut answer = DescribeForSdkResponse {
-        message_type: topic.extras.message_type(),
+        message_type: topic.message_type(),
         ..Default::default()
     };
     let backoffs;
@@ -92,18 +93,19 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
             let copy = copy_missing_group(&broker.metadata, &broker.client, group, &caller);
             Handle::current().block_on(copy)?;
         }
-        let base_settings = broker.metadata.group_or_create(group).ok_or_else(|| {
+        let settings = broker.metadata.group_or_create(group).ok_or_else(|| {
             let missing = format!(
                 "group {group} does not exist: create it with `mqadmin group create {group}`"
             );
             broker.metadata.missing_group_refusal(group, missing)
         })?;
-        let settings = broker
-            .groups
-            .entry(group)
-            .unwrap_or_else(|| (*base_settings).clone().into());
-        answer.in_order = settings.extras.consume_message_orderly == Some(true);
-        answer.attempts = settings.retry_max_times.max(0).saturating_add(1);
+        // An SDK that is told to keep order retries by itself, and makes the dead letter after `attempts`. Any other
+        // leaves both to the broker, which also keeps the order of a FIFO topic.
+        answer.in_order = settings.consume_message_orderly == Some(true);
+        answer.attempts = settings
+            .retry_limit(answer.in_order)
+            .max(0)
+            .saturating_add(1);
         let backoff =
             |attempt| retry_backoff_ms(&settings, &broker.delay_levels, attempt as u32).to_string();
         backoffs = (1..=answer.attempts.min(MAX_BACKOFFS))
@@ -116,8 +118,13 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
     let mut answer = success(request)
         .with_header(&answer)
         .with_ext(LARGEST_BODY, &max_body_size);
-    if let Some(seconds) = DEDUP_WINDOW.number_in(&topic.extras.attributes) {
+    if let Some(seconds) = DEDUP_WINDOW.number_in(&topic.attributes) {
         answer.ext.push(WINDOW_FIELD, &seconds.to_string());
+    }
+    if let Some(topic) = header.topic
+        && let Some(bytes) = large_batch_bytes(broker, request, topic)
+    {
+        answer.ext.push(LARGE_BATCH_FIELD, &bytes.to_string());
     }
     Ok(match new_topic {
         Some(_) => {
@@ -126,4 +133,17 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
         }
         None => answer.into(),
     })
+}
+
+/// `None` under a quota of rate: a batch of any size passes it, and all later sends then wait until it is paid for.
+fn large_batch_bytes(broker: &Broker, request: &Command, topic: &str) -> Option<i64> {
+    let access = broker.access.as_ref();
+    let account = access.and_then(|control| account_of(control, request));
+    let quotas = broker.quotas.of_sends(topic, account);
+    if quotas.is_some_and(|quotas| quotas.limits_rate()) {
+        return None;
+    }
+    let max_message_size = broker.config.get().store.max_message_size;
+    // Records take more bytes in the log than in a batch.
+    Some(max_message_size.min(broker.store.log().file_size()) / 4)
 }

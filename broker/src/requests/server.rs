@@ -127,7 +127,7 @@ impl Service for BrokerService {
         // authentication, because the client may have reached another cluster, where it has no account.
         if command.code == request::GET_BROKER_FINGERPRINT {
             let answer = Command::response_to(&command, response::SUCCESS)
-                .with_ext(FINGERPRINT_FIELD, &self.broker.local_identity.fingerprint);
+                .with_ext(FINGERPRINT_FIELD, &self.broker.identity.fingerprint);
             return answers.answer(command.id(), answer);
         }
         if let Some(awaiting) = &mut session.awaiting_catalog
@@ -199,7 +199,8 @@ impl Service for BrokerService {
     fn closed(&self, _session: Session, connection: &Connection, _reason: &CloseReason) {
         filter_servers::connection_closed(&self.broker, connection);
         self.broker.held.connection_closed(connection.id());
-        for group in self.broker.clients.connection_closed(connection) {
+        let now_ms = self.broker.clock.now_ms();
+        for group in self.broker.clients.connection_closed(connection, now_ms) {
             on_consumer_left(&self.broker, &group);
             self.broker.notices.add(&group);
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
-use minimq_protocol::body::{Attributes, FilterAttachment, FullGroup, FullTopic};
+use minimq_protocol::body::{Attributes, FilterAttachment, SubscriptionGroupConfig, TopicConfig};
 use minimq_protocol::code::request;
 use minimq_protocol::internal::catalog::entries::ConsumeMode;
 
@@ -21,7 +21,7 @@ use super::context::{
 /// A requested change. Its attributes are edits: `+key` sets an attribute, and `-key` removes it.
 pub(super) enum SettingChange {
     Topics {
-        topics: Vec<FullTopic>,
+        topics: Vec<TopicConfig>,
         /// The broker sets that are to host the topics. `None` means this set.
         sets: Option<Vec<String>>,
     },
@@ -29,7 +29,7 @@ pub(super) enum SettingChange {
         topic: String,
         at_all_sets: bool,
     },
-    Groups(Vec<FullGroup>),
+    Groups(Vec<SubscriptionGroupConfig>),
     DeleteGroup {
         group: String,
         removes_offsets: bool,

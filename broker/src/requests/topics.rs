@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
-use minimq_protocol::body::{
-    FullTopic, TopicConfig, TopicFilterType, TopicsToSet, attribute_changes,
-};
+use minimq_protocol::body::{TopicConfig, TopicFilterType, TopicsToSet, attribute_changes};
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
     CreateTopicRequest, DeleteTopicRequest, GetTopicConfigRequest, PurgeTopicRequest,
@@ -34,16 +32,16 @@ pub(super) fn parse_upsert(broker: &Broker, request: &Command) -> Result<Setting
             header.topic_filter_type
         ))
     })?;
-    let mut topic = FullTopic::from(TopicConfig {
+    let changes = header.attributes.map(attribute_changes).transpose();
+    let topic = TopicConfig {
         read_queue_nums: header.read_queue_nums,
         write_queue_nums: header.write_queue_nums,
         perm: header.perm,
         topic_filter_type: filter_type,
         topic_sys_flag: header.topic_sys_flag.unwrap_or(0),
+        attributes: changes.map_err(Refusal::error)?,
         ..TopicConfig::new(header.topic)
-    });
-    let changes = header.attributes.map(attribute_changes).transpose();
-    topic.extras.attributes = changes.map_err(Refusal::error)?;
+    };
     Ok(upsert_change(vec![topic], request))
 }
 
@@ -110,7 +108,7 @@ pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
             .entry(&Kind::Topic.key(header.topic));
         entry.map(|entry| entry.value.0.into_bytes())
     } else {
-        let topic = broker.topics.entry(header.topic);
+        let topic = broker.topics.get(header.topic);
         // Hide a topic that the catalog no longer assigns to this set. It stays in the table only for its stored
         // messages.
         topic
@@ -124,7 +122,7 @@ pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {
     Ok(success(request).with_body(body))
 }
 
-fn upsert_change(topics: Vec<FullTopic>, request: &Command) -> SettingChange {
+fn upsert_change(topics: Vec<TopicConfig>, request: &Command) -> SettingChange {
     let sets = request
         .ext
         .get(SETS_FIELD)

@@ -10,9 +10,9 @@ use minimq_protocol::header::{
 
 use crate::base::{Refusal, spawn};
 use crate::services::Broker;
-use crate::transaction::EndOutcome;
+use crate::transaction::{EndOutcome, EndStart};
 
-use super::context::{PendingResponse, RequestContext, success, success_default_remark};
+use super::context::{Handled, PendingResponse, RequestContext, success, success_default_remark};
 
 /// Whether an `END_TRANSACTION` request carries a decision, rather than reporting that the outcome is still unknown.
 pub(crate) fn is_commit_or_rollback(command: &Command) -> bool {
@@ -28,35 +28,47 @@ pub(super) fn end(cx: &mut RequestContext<'_, '_>, command: &Command) -> Result<
     let (broker, request_id) = (cx.broker, command.id());
     let header: EndTransactionRequest<'_> = command.header()?;
     let is_grpc_client = sdk_peer(command).is_some();
-    let outcome = broker.transactions.end(&header, is_grpc_client)?;
+    let start = broker.transactions.end(&header, is_grpc_client)?;
     // As in RocketMQ, the answer to a rollback carries a placeholder remark, and the answer to a commit has none.
     let answer = if header.commit_or_rollback == TRANSACTION_COMMIT {
         success(command)
     } else {
         success_default_remark(command)
     };
-    match outcome {
+    match start {
         // The producer does not know the outcome yet: there is nothing to store and nothing to answer.
-        EndOutcome::Undecided => {}
-        EndOutcome::Stored(change) => {
+        EndStart::Done(EndOutcome::Undecided) => {}
+        EndStart::Done(EndOutcome::Stored(change)) => {
             PendingResponse::after(change, answer).send(broker, request_id, cx.answers)
         }
-        // The transaction had already ended. Compare the two decisions in the background, and refuse this one if they
-        // conflict.
-        EndOutcome::Repeated(repeated) => {
+        unfinished => {
             let responder = cx.answers.later(request_id);
             let broker = broker.clone();
             spawn(async move {
-                let checked = repeated
-                    .check(&broker.transactions, &broker.admin_permits)
-                    .await;
-                responder.respond(
-                    checked.map_or_else(|refusal| refusal.to_answer(request_id), |()| answer),
-                );
+                let handled = finish_end(&broker, unfinished, answer).await;
+                responder.respond(handled.unwrap_or_else(|refusal| refusal.to_answer(request_id)));
             });
         }
     }
     Ok(())
+}
+
+async fn finish_end(broker: &Arc<Broker>, start: EndStart, answer: Command) -> Handled {
+    let outcome = match start {
+        EndStart::Done(outcome) => outcome,
+        EndStart::Waiting(commit) => broker.transactions.commit_after_wait(commit).await?,
+    };
+    match outcome {
+        EndOutcome::Undecided => Ok(answer),
+        EndOutcome::Stored(change) => PendingResponse::after(change, answer).finish(broker).await,
+        // The transaction had already ended. This request is refused if the two decisions conflict.
+        EndOutcome::Repeated(repeated) => {
+            repeated
+                .check(&broker.transactions, &broker.admin_permits)
+                .await?;
+            Ok(answer)
+        }
+    }
 }
 
 /// Resumes the checks of a transaction that the broker had abandoned as undecided.

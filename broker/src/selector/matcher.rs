@@ -13,7 +13,7 @@ use super::stored_bits::StoredBits;
 
 /// The message matcher of one pull: its filter, optionally sped up by stored bits.
 #[derive(Debug)]
-pub struct PullMatcher<'f> {
+pub(crate) struct PullMatcher<'f> {
     filter: &'f PullFilter,
     bits: Option<StoredBits>,
     /// Set if the pull reads a retry topic: the registered filters, and the group that owns the retry topic.
@@ -22,7 +22,7 @@ pub struct PullMatcher<'f> {
 
 impl<'f> PullMatcher<'f> {
     /// Creates a matcher that uses only the filter.
-    pub fn new(filter: &'f PullFilter) -> Self {
+    pub(crate) fn new(filter: &'f PullFilter) -> Self {
         Self {
             filter,
             bits: None,
@@ -32,7 +32,12 @@ impl<'f> PullMatcher<'f> {
 
     /// Also uses stored bits, if the filter is the one that the group has registered for the topic.
     #[must_use]
-    pub fn with_bits(mut self, registered: &RegisteredFilters, topic: &str, group: &str) -> Self {
+    pub(crate) fn with_bits(
+        mut self,
+        registered: &RegisteredFilters,
+        topic: &str,
+        group: &str,
+    ) -> Self {
         self.bits = match self.filter {
             PullFilter::Sql(selector) => registered.stored_bits(topic, group, selector),
             PullFilter::All | PullFilter::Tags(_) => None,
@@ -43,7 +48,7 @@ impl<'f> PullMatcher<'f> {
     /// If `topic` is a retry topic, tests each message with the filter that the group has registered for the message's
     /// original topic.
     #[must_use]
-    pub fn with_retry(mut self, registered: &'f RegisteredFilters, topic: &'f str) -> Self {
+    pub(crate) fn with_retry(mut self, registered: &'f RegisteredFilters, topic: &'f str) -> Self {
         self.retry_filters = name::group_of_retry_topic(topic).map(|group| (registered, group));
         self
     }
@@ -51,7 +56,7 @@ impl<'f> PullMatcher<'f> {
     /// Whether the matcher's stored bits, if any, still belong to the group's registered filter. If not, a read may
     /// have skipped matching messages, and its result must be discarded.
     #[must_use]
-    pub fn holds(&self, registered: &RegisteredFilters, topic: &str, group: &str) -> bool {
+    pub(crate) fn holds(&self, registered: &RegisteredFilters, topic: &str, group: &str) -> bool {
         let (Some(bits), PullFilter::Sql(selector)) = (&self.bits, self.filter) else {
             return true;
         };

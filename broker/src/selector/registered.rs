@@ -71,23 +71,14 @@ pub struct RegisteredFilters {
     next_generation: AtomicI64,
 }
 
-/// What is known about the messages in the store when the broker starts.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct StoredBefore {
-    /// The store time of the newest message.
-    pub newest_ms: i64,
-    /// Whether `consumerFilter.json` was written after the newest message, as in a clean shutdown. Otherwise stored
-    /// bits may have been computed for filters that the file lacks.
-    pub file_is_newer: bool,
-}
-
 impl RegisteredFilters {
     /// Loads the filters of `consumerFilter.json`, or none if the file was written with other bloom parameters.
+    /// `newest_ms` is the store time of the newest message.
     pub fn load(
         root: &Path,
         config: &BrokerConfig,
         now_ms: i64,
-        before: StoredBefore,
+        newest_ms: i64,
     ) -> Result<Self, AtomicFileError> {
         let broker_config = &config.broker;
         let expected_consumers =
@@ -106,7 +97,7 @@ impl RegisteredFilters {
             bytes: ByteCount::default(),
             bloom,
             file,
-            newest_ms: AtomicI64::new(before.newest_ms),
+            newest_ms: AtomicI64::new(newest_ms),
             next_generation: AtomicI64::new(0),
         };
         let mut topics = Topics::new();
@@ -140,12 +131,9 @@ impl RegisteredFilters {
                         continue;
                     }
                 };
-                // After an unclean shutdown, the bits of existing messages may belong to another filter, so do not use
-                // them.
-                if !before.file_is_newer {
-                    registered.bits_valid_after_ms =
-                        registered.data.born_time.max(before.newest_ms);
-                }
+                // The bits of existing messages may belong to another filter after a crash. Or their writer compared
+                // numbers as RocketMQ does, and so ruled out messages that match.
+                registered.bits_valid_after_ms = registered.data.born_time.max(newest_ms);
                 topics
                     .entry(topic.clone())
                     .or_default()
@@ -508,8 +496,7 @@ mod tests {
     }
 
     fn filters(root: &Path, now_ms: i64) -> RegisteredFilters {
-        let before = StoredBefore::default();
-        RegisteredFilters::load(root, &BrokerConfig::default(), now_ms, before).unwrap()
+        RegisteredFilters::load(root, &BrokerConfig::default(), now_ms, 0).unwrap()
     }
 
     fn heartbeat(filters: &RegisteredFilters, all: &[SubscriptionData], now_ms: i64) {
@@ -559,8 +546,7 @@ mod tests {
         first.save(30, 1000);
         let mut other = BrokerConfig::default();
         other.broker.expect_consumer_num_use_filter = 64;
-        let before = StoredBefore::default();
-        let third = RegisteredFilters::load(folder.path(), &other, 0, before).unwrap();
+        let third = RegisteredFilters::load(folder.path(), &other, 0, 0).unwrap();
         assert!(
             third.is_empty(),
             "a file with other bloom parameters is ignored"
@@ -635,15 +621,8 @@ mod tests {
         );
         first.save(9_000, 1_000_000);
 
-        // After a clean stop the file is complete. After a crash it may be older than the bits.
-        for (file_is_newer, expected) in [(true, 5_000), (false, 8_000)] {
-            let before = StoredBefore {
-                newest_ms: 8_000,
-                file_is_newer,
-            };
-            let config = BrokerConfig::default();
-            let again = RegisteredFilters::load(folder.path(), &config, 9_500, before).unwrap();
-            assert_eq!(valid_after_ms(&again, "a > 1"), Some(expected));
-        }
+        let config = BrokerConfig::default();
+        let again = RegisteredFilters::load(folder.path(), &config, 9_500, 8_000).unwrap();
+        assert_eq!(valid_after_ms(&again, "a > 1"), Some(8_000));
     }
 }

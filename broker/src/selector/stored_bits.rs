@@ -7,9 +7,6 @@ use minimq_store::consume_queue::ExtUnit;
 
 use super::bloom::all_set;
 
-// Earlier releases export the matcher under this path.
-pub use super::matcher::PullMatcher as Wanted;
-
 /// The bloom bit positions of one registered filter, and the messages for which they are valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredBits {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use minimq_journal::is_journal_record;
+use minimq_journal::{is_journal_record, moved_from};
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name;
 use minimq_protocol::properties::{name as property, priority_of};
@@ -17,6 +17,7 @@ use crate::services::Broker;
 use crate::simulation::journal_records::changes_in;
 use crate::state::Change;
 
+use super::dead_letters::LetterAudit;
 use super::host::{Host, START_MS};
 use super::low_watermarks::LowWatermarkAudit;
 use super::model::{GROUPS, Model, Outcome, RemovalScope, number_of};
@@ -37,6 +38,7 @@ pub(super) struct Audit {
     /// How often each message, by number, was stored in its destination topic.
     arrivals: BTreeMap<usize, usize>,
     dead_letters: BTreeMap<(&'static str, usize), DeadLetter>,
+    pub(super) kept_letters: LetterAudit,
 }
 
 struct DeadLetter {
@@ -83,6 +85,7 @@ impl Audit {
             self.low_watermarks.process_record(record, &changes);
             self.check_queue_offsets(record, &changes);
             self.check_content(record, model);
+            self.kept_letters.process_record(record, &changes);
             let at = record.physical_offset();
             self.last_record = Some((at..at + record.size() as i64, record.raw().to_vec()));
             Ok(())
@@ -157,6 +160,7 @@ impl Audit {
         } else if let Some(group) = GROUPS
             .into_iter()
             .find(|group| name::group_of_dlq_topic(topic) == Some(group))
+            && moved_from(record).is_none()
         {
             let attempts = record.reconsume_times();
             let earlier = self.dead_letters.insert(

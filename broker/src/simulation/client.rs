@@ -51,11 +51,24 @@ impl Answer {
     }
 }
 
+/// The release of the application that a client plays.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Release {
+    /// It subscribes to [`OLD_TAG`] only.
+    Old,
+    /// It has its group's selector.
+    New,
+}
+
+/// A tag that every selector matches.
+pub(super) const OLD_TAG: &str = "T0";
+
 pub(super) struct Client {
     pub(super) model: Shared<Model>,
     pub(super) scenario: Scenario,
     pub(super) rng: Rng,
     pub(super) connection: Connection,
+    pub(super) release: Release,
     pool: minimq_remoting::Client,
     /// The broker's index within its set. [`Self::node`] is its index in the network.
     host: usize,
@@ -80,6 +93,7 @@ impl Client {
         Some(Self {
             connection: open(&pool, scenario.first_node + host, connection_number).await?,
             serialize: rng.choice([SerializeType::Json, SerializeType::Rocketmq])?,
+            release: Release::New,
             model,
             scenario,
             rng,
@@ -114,6 +128,15 @@ impl Client {
             connection,
             ..self.fork()
         })
+    }
+
+    /// The type and the text of this client's filter as a member of `group`.
+    pub(super) fn filter_in(&self, group: &str) -> (&'static str, &'static str) {
+        let selector = self.model.get().selector_of(group);
+        match self.release {
+            Release::Old => ("TAG", OLD_TAG),
+            Release::New => (selector.language(), selector.expression()),
+        }
     }
 
     pub(super) fn node(&self) -> usize {

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::archiver::open_storage;
 use crate::assembly::{Parts, RemoteOverrides, assemble};
-use crate::base::{Environment, Identity, LocalIdentity};
+use crate::base::{Environment, Identity};
 use crate::config::BrokerConfig;
 use crate::ha::{Role, RoleFiles};
 use crate::opening::{Opener, repair_in};
@@ -63,7 +63,6 @@ const COMMON_SETTINGS: &[(&str, &str)] = &[
     ("messageDelayLevel", "1s 2s 12s"),
     ("autoCreateTopicEnable", "false"),
     ("transactionTimeOut", "1000"),
-    ("transactionCheckMax", "1000"),
     ("coldDataFlowControlEnable", "false"),
 ];
 
@@ -202,7 +201,6 @@ impl Host {
         let role = match self.scenario.topology {
             Topology::Elected => {
                 sources.set_key("enableControllerMode", "true");
-                sources.set_key("minInSyncReplicas", "2");
                 // Vary `quickFailover` between brokers and between restarts: each start reads another bit of a random
                 // mask.
                 let rotation = self.start_count * 3 + self.id as u32;
@@ -219,8 +217,8 @@ impl Host {
         if self.scenario.waits_for_catalog {
             sources.set_key("catalogWaitMillis", "-1");
         }
-        if self.scenario.uses_sync_flush {
-            sources.set_key("flushDiskType", "SYNC_FLUSH");
+        if !self.scenario.uses_sync_flush {
+            sources.set_key("flushDiskType", "ASYNC_FLUSH");
         }
         if self.scenario.access == Access::Users {
             let initial_user = format!(r#"{{"username":"{ACCOUNT}","password":"{PASSWORD}"}}"#);
@@ -254,6 +252,10 @@ impl Host {
         // in its original log file when retention wants to delete that file.
         let interval = if self.id == 1 { "1000" } else { "12000" };
         sources.set_key("transactionCheckInterval", interval);
+        // Checks slow down only without a limit. At the longer interval, they would not fit into a run.
+        if self.id != 1 {
+            sources.set_key("transactionCheckMax", "1000");
+        }
         sources.set_key("archiveGraceMillis", &ARCHIVE_GRACE_MS.to_string());
         sources.set_key("listenPort", &self.node().to_string());
         sources.set_key("brokerId", &self.id.to_string());
@@ -342,8 +344,6 @@ impl Host {
                 address: format!("broker:{node}"),
                 store_host: ([127, 0, 0, 1], 1 + node as u16).into(),
                 ha_address: format!("log:{node}"),
-            },
-            local_identity: LocalIdentity {
                 resolved_ip: [127, 0, 0, 1].into(),
                 fingerprint: node.to_string(),
             },
@@ -512,8 +512,12 @@ impl Host {
         self.with_name_server(|server| server.restore(snapshot.name_server.unwrap()));
     }
 
-    pub(super) fn replace_with_empty_machine(&mut self) {
+    pub(super) fn wipe_name_server(&self) {
         self.with_name_server(NameServer::wipe);
+    }
+
+    pub(super) fn replace_with_empty_machine(&mut self) {
+        self.wipe_name_server();
         self.end_process();
         self.disk = internal::disk_without_threads();
         self.snapshot = None;

@@ -14,6 +14,7 @@
 //! | `sickness` | slow or hung disks, and one-way links |
 //! | `overlap` | faults that overlap, after which the set has to work with two members |
 //! | `cluster` | two broker sets with a catalog |
+//! | `second_site` | a fence, and a promoted store beside old ones |
 //! | `lone_store` | damage in a store without replicas |
 //!
 //! `MINIMQ_SEEDS=100..200` says which seeds are run, `MINIMQ_HISTORY` how many events a failure shows, and
@@ -26,6 +27,7 @@ mod audit;
 mod client;
 mod cluster;
 mod damage;
+mod dead_letters;
 mod faults;
 mod filter_server;
 mod host;
@@ -39,6 +41,7 @@ mod outdated_slaves;
 mod overlap;
 mod rollback;
 mod scenario;
+mod second_site;
 mod set;
 mod sickness;
 mod tables;
@@ -182,6 +185,16 @@ fn whole_stores_without_a_copy_lose_no_message_in_silence() {
 #[test]
 fn whole_clusters_obey_their_catalog_under_any_changes_and_faults() {
     run_seeds(cluster::run);
+}
+
+#[test]
+fn whole_sets_store_nothing_behind_a_fence() {
+    run_seeds(second_site::run_fence);
+}
+
+#[test]
+fn whole_sets_keep_a_promoted_store_beside_old_ones() {
+    run_seeds(second_site::run_promoted_store);
 }
 
 /// Regression seeds that produce rare interleavings.

@@ -33,7 +33,7 @@ pub(super) const GROUPS: [&str; 5] = [
     FILTERED_GROUP,
     RECREATED_GROUP,
 ];
-/// The groups' `retry_max_times`.
+/// The `retry_max_times` of the groups whose retries are limited.
 pub(super) const RETRIES: i32 = 2;
 
 pub(super) const NUMBER_PROPERTY: &str = "number";
@@ -82,6 +82,8 @@ pub(super) struct Consumption {
     pub(super) is_finished: bool,
     /// Since when the message may be in the group's retry or dead-letter topic. Those topics are not archived.
     pub(super) failed_ms: Option<i64>,
+    /// Whether an operator has tried to replay a dead letter of the message.
+    pub(super) may_be_replayed: bool,
     /// When the message's dead letter was replayed. Cleared at the next delivery.
     pub(super) replayed_ms: Option<i64>,
 }
@@ -194,6 +196,15 @@ impl Model {
         }
     }
 
+    pub(super) fn is_in_order(&self, group: &str, topic: &str) -> bool {
+        group == ORDERED_GROUP || self.scenario.orders_by_default && topic == RECREATED_TOPIC
+    }
+
+    /// A group that consumes in order stays at a failing message, unless its retries were limited on purpose.
+    pub(super) fn retries_without_limit(&self, group: &str) -> bool {
+        self.scenario.orders_by_default && group == ORDERED_GROUP
+    }
+
     pub(super) fn selector_of(&self, group: &str) -> Selector {
         match group {
             PULL_GROUP => self.scenario.pull_selector,
@@ -292,8 +303,8 @@ impl Model {
     /// Whether deduplication may legitimately have missed a resend of this message.
     pub(super) fn may_arrive_twice(&self, message: &Message) -> bool {
         let since_ms = message.first_sent_ms;
-        // After a fault, the broker may still be reloading its deduplication window. The commit of a transaction does
-        // not wait for that, so it can store a duplicate.
+        // After a fault, the broker may still be reloading its deduplication window. The commit of a transaction
+        // waits only briefly for that, so it can store a duplicate.
         let may_have_missed_window =
             !message.transaction_will_commit.is_empty() && !self.is_fault_free_since(since_ms);
         // The first copy may have expired or been removed, leaving nothing to match a resend against.
@@ -354,6 +365,12 @@ impl Model {
                 .is_none_or(|failed_ms| failed_ms > expired_ms);
         let may_have_expired = !is_safe_from_expiry && self.may_be_due(message, expired_ms);
         !may_have_expired && self.must_arrive(message) && !self.may_be_purged(message)
+    }
+
+    /// A dead letter stays until it is replayed, however much of the log is deleted.
+    pub(super) fn must_keep_dead_letter(&self, group: &str, number: usize) -> bool {
+        let consumption = self.messages[number].groups.get(group);
+        !consumption.is_some_and(|consumption| consumption.may_be_replayed)
     }
 
     /// Describes the first message that a group must still get, if any.

@@ -90,6 +90,8 @@ pub(super) struct Scenario {
     pub(super) waits_for_catalog: bool,
     /// Random bits. Each start of a broker takes one of them as its `quickFailover` setting.
     pub(super) quick_failover_bits: u16,
+    /// Whether `RECREATED_TOPIC` is a FIFO topic, and `ORDERED_GROUP` has the default retries.
+    pub(super) orders_by_default: bool,
     pub(super) initial_queues: i32,
     pub(super) max_queues: i32,
     pub(super) pull_selector: Selector,
@@ -138,6 +140,7 @@ impl Scenario {
                     rng.u16(..) | rng.u16(..)
                 },
                 initial_queues: rng.i32(1..=max_queues),
+                orders_by_default: rng.clone().fork().bool(),
                 max_queues,
                 pull_selector,
                 receive_selector,
@@ -157,6 +160,7 @@ impl Scenario {
             access: Access::Open,
             uses_archive: false,
             has_catalog: false,
+            orders_by_default: false,
             ..Self::choose_all(rng)[0]
         }
     }
@@ -174,6 +178,7 @@ impl Scenario {
         for set in &mut sets {
             set.access = access;
             set.uses_archive = false;
+            set.orders_by_default = false;
             set.has_catalog = true;
             set.waits_for_catalog = rng.u8(..4) == 0;
         }

@@ -46,14 +46,14 @@ pub(super) fn render_tables(tables: &Tables) -> Vec<String> {
     ];
     let (_version, all_topics) = topics.snapshot();
     for topic in all_topics {
-        content.push(format!("{:?}", topics.entry(&topic.topic_name)));
+        content.push(format!("{topic:?}"));
     }
     for topic in low_watermarks.topics() {
         content.push(format!("{topic} {:?}", low_watermarks.get(&topic)));
     }
     let (_version, all_groups) = groups.snapshot();
     for group in all_groups {
-        content.push(format!("{:?}", groups.entry(&group.group_name)));
+        content.push(format!("{group:?}"));
     }
     for group in locks.groups() {
         // Compare only the holder: lock renewals are not replicated.
@@ -84,10 +84,11 @@ pub(super) fn render_tables(tables: &Tables) -> Vec<String> {
             topic,
             mut steps,
         } => {
-            // Clear `holder`, the consumer that has these unacknowledged POP messages: only the master knows it.
+            // Only the master knows who holds unacknowledged POP messages, and which of them are to blame.
             for (_, step) in &mut steps {
                 if let Step::AddPending(_, run) = step {
                     run.holder = 0;
+                    run.blame = crate::state::Blame::default();
                 }
             }
             format!("{group} receives {topic} {steps:?}")

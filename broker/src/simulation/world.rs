@@ -301,11 +301,16 @@ impl World {
             for actor in actors::FINAL_ACTORS {
                 world.start_at_master(set, *actor);
             }
+            let Some(master) = world.sets[set].master() else {
+                return Some("there is no master".to_owned());
+            };
+            let master = world.sets[set].hosts[master].broker();
             let SimulatedSet { model, audit, .. } = &world.sets[set];
             let model = model.get();
             audit
                 .unmet_expectation(&model)
                 .or_else(|| model.unmet_expectation())
+                .or_else(|| audit.kept_letters.unmet_expectation(master, &model))
         });
         let Scenario {
             topology, access, ..

@@ -1,10 +1,7 @@
 //! The table of consumer groups.
 
-use std::sync::Arc;
-
 use minimq_protocol::body::{
-    BodyError, DataVersion, FullGroupTable, GroupExtras, SubscriptionGroupConfig,
-    SubscriptionGroupWrapper,
+    BodyError, DataVersion, SubscriptionGroupConfig, SubscriptionGroupWrapper,
 };
 use minimq_protocol::internal::attributes::{AttributeError, Owner};
 
@@ -17,23 +14,21 @@ pub(crate) fn system_groups() -> [SubscriptionGroupConfig; 7] {
 }
 
 impl Item for SubscriptionGroupConfig {
-    type Extras = GroupExtras;
-
     fn name(&self) -> &str {
         &self.group_name
     }
 
     fn read(json: &[u8]) -> Result<(DataVersion, Entries<Self>), BodyError> {
-        let mut table: FullGroupTable = decode_table(json)?;
+        let mut table: SubscriptionGroupWrapper = decode_table(json)?;
         // The map key overrides the name inside the entry.
         for (name, group) in &mut table.subscription_group_table {
-            Arc::make_mut(&mut group.base).group_name.clone_from(name);
+            group.group_name.clone_from(name);
         }
         Ok((table.data_version, table.subscription_group_table))
     }
 
-    fn remove_unsupported(extras: &mut GroupExtras) -> Vec<AttributeError> {
-        Owner::Group.remove_unsupported(&mut extras.attributes)
+    fn remove_unsupported(&mut self) -> Vec<AttributeError> {
+        Owner::Group.remove_unsupported(&mut self.attributes)
     }
 }
 
@@ -41,17 +36,8 @@ pub(crate) type GroupTable = Table<SubscriptionGroupConfig>;
 
 impl GroupTable {
     /// The table as the body of `GET_ALL_SUBSCRIPTIONGROUP_CONFIG`.
-    pub(crate) fn to_body(&self) -> FullGroupTable {
+    pub fn to_body(&self) -> SubscriptionGroupWrapper {
         let (data_version, subscription_group_table) = self.entries();
-        FullGroupTable {
-            data_version,
-            subscription_group_table,
-        }
-    }
-
-    /// The table as RocketMQ 4.x's `SubscriptionGroupWrapper`, which lacks the extras.
-    pub fn to_wrapper(&self) -> SubscriptionGroupWrapper {
-        let (data_version, subscription_group_table) = self.to_map();
         SubscriptionGroupWrapper {
             data_version,
             subscription_group_table,

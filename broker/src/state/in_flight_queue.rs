@@ -15,7 +15,7 @@ pub(crate) enum ReceiptStatus {
     /// The handle belongs to the last delivery of a pending message.
     Current(PendingRun),
     Ended,
-    /// The message has been delivered again since.
+    /// The message has been retried or delivered again since.
     Stale,
     /// The message was not delivered, or a reset or a failover has made the broker forget the delivery.
     Unknown,
@@ -111,9 +111,8 @@ impl InFlightQueue {
     /// A receipt handle names a message by its `offset`, and a delivery by its time, `pop_ms`.
     pub(crate) fn receipt_status(&self, offset: i64, pop_ms: i64) -> ReceiptStatus {
         match self.pending_at(offset) {
-            // The message has never been delivered.
-            Some(run) if run.delivered_ms == 0 => ReceiptStatus::Unknown,
-            Some(run) if pop_ms < run.delivered_ms => ReceiptStatus::Stale,
+            Some(run) if !run.was_delivered() => ReceiptStatus::Unknown,
+            Some(run) if run.delivered_ms == 0 || pop_ms < run.delivered_ms => ReceiptStatus::Stale,
             // The handle is newer than this message's last delivery. A broker whose clock was ahead may have issued it
             // for another message, which had this offset before a topic deletion or a failover.
             Some(run) if pop_ms > run.delivered_ms => ReceiptStatus::Unknown,
@@ -145,12 +144,18 @@ impl InFlightQueue {
                 holder,
             } => {
                 for (start, run) in self.remove_range(offsets) {
+                    let blame = if attempts < run.attempts {
+                        run.blame.given_back()
+                    } else {
+                        run.blame
+                    };
                     self.insert(
                         start,
                         PendingRun {
                             due_ms,
                             attempts,
                             holder,
+                            blame,
                             ..run
                         },
                     );
@@ -291,7 +296,7 @@ mod tests {
                 let offsets = start..start + if group_hash == 0 { len } else { 1 };
                 let attempts = due_ms as u32 % 2;
                 let len = (offsets.end - start) as u32;
-                let run = PendingRun { len: 1, attempts, group_hash, holder: 0, delivered_ms: 1, due_ms };
+                let run = PendingRun { len: 1, attempts, group_hash, delivered_ms: 1, due_ms, ..Default::default() };
                 match kind {
                     0 => {
                         model.extend(offsets.map(|offset| (offset, run)));

@@ -50,11 +50,11 @@ pub(crate) use late_starts::LateStarts;
 pub(crate) use locks::QueueLocks;
 pub(crate) use low_watermarks::{LowWatermark, LowWatermarks};
 pub(crate) use minimq_journal::{
-    ArchiveEdit, ArchiveOwner, CatalogCopyEdit, Change, Correction, Corrections, DroppedTopic,
-    ExpiryEdit, Fork, LateStart, Ownership, PendingQueues, PendingRun, QUEUE_ENDS_GROUP, QueueJump,
-    RetentionPeriod, Step, TIMERS_PER_BLOCK,
+    ArchiveEdit, ArchiveOwner, Blame, CatalogCopyEdit, Change, Correction, Corrections,
+    DroppedTopic, ExpiryEdit, Fork, LateStart, Ownership, PendingQueues, PendingRun,
+    QUEUE_ENDS_GROUP, QueueJump, RetentionPeriod, Step, TIMERS_PER_BLOCK,
 };
-pub(crate) use minimq_protocol::internal::limits::MAX_QUEUES;
+pub use minimq_protocol::internal::limits::MAX_QUEUES;
 pub(crate) use offsets::{HANDLED_GROUP, OffsetTable, QueueOffsets, warn_if_moved_back};
 pub(crate) use pending_queues::pending_queue_changes;
 pub(crate) use ranges::Ranges;

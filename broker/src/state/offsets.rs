@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use minimq_journal::LETTER_MOVER_GROUP;
 use minimq_protocol::body::ConsumerOffsetWrapper;
 
 use crate::base::{HashMap, Mutex, RwLock};
@@ -328,7 +329,8 @@ impl OffsetTable {
             .all
             .groups
             .iter()
-            .filter(|(group, topics)| topics.contains_key(topic) && ***group != *HANDLED_GROUP);
+            .filter(|(_, topics)| topics.contains_key(topic))
+            .filter(|(group, _)| ***group != *HANDLED_GROUP && ***group != *LETTER_MOVER_GROUP);
         groups.map(|(group, _)| group.to_string()).collect()
     }
 

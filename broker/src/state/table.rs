@@ -1,11 +1,10 @@
-//! A versioned table of named items, for topics and for consumer groups. Each entry has an item, with the settings of
-//! RocketMQ 4.x, and its *extras*, the settings that 5.x adds.
+//! A versioned table of named items, for topics and for consumer groups.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use minimq_protocol::body::{BodyError, DataVersion, Extended};
+use minimq_protocol::body::{BodyError, DataVersion};
 use minimq_protocol::internal::attributes::AttributeError;
 
 use crate::base::{HashMap, RwLock};
@@ -15,9 +14,6 @@ const MAX_HISTORY: usize = 1024;
 
 /// An item of a table: a topic or a group.
 pub trait Item: Clone + Debug + Send + Sync + 'static {
-    /// The settings that RocketMQ 5.x adds to the item, such as attributes.
-    type Extras: Clone + Debug + Default + Send + Sync;
-
     /// The key of the item.
     fn name(&self) -> &str;
 
@@ -25,11 +21,10 @@ pub trait Item: Clone + Debug + Send + Sync + 'static {
     fn read(json: &[u8]) -> Result<(DataVersion, Entries<Self>), BodyError>;
 
     /// Removes the attributes that would be refused in an admin request. Returns an error for each.
-    fn remove_unsupported(extras: &mut Self::Extras) -> Vec<AttributeError>;
+    fn remove_unsupported(&mut self) -> Vec<AttributeError>;
 }
 
-pub(crate) type Entry<V> = Extended<V, <V as Item>::Extras>;
-pub(crate) type Entries<V> = BTreeMap<String, Entry<V>>;
+pub(crate) type Entries<V> = BTreeMap<String, V>;
 
 /// The table. Readers get immutable items, which later changes do not affect.
 #[derive(Debug)]
@@ -37,7 +32,7 @@ pub struct Table<V: Item>(RwLock<Content<V>>);
 
 #[derive(Debug)]
 struct Content<V: Item> {
-    items: HashMap<String, Entry<V>>,
+    items: HashMap<String, Arc<V>>,
     version: DataVersion,
     history: History,
 }
@@ -94,34 +89,13 @@ impl<V: Item> Default for Table<V> {
 impl<V: Item> Table<V> {
     /// The item with this name.
     pub fn get(&self, name: &str) -> Option<Arc<V>> {
-        Some(self.0.read().items.get(name)?.base.clone())
-    }
-
-    pub(crate) fn entry(&self, name: &str) -> Option<Entry<V>> {
         self.0.read().items.get(name).cloned()
     }
 
-    pub(crate) fn names_by_extras(&self, predicate: impl Fn(&V::Extras) -> bool) -> Vec<String> {
-        let mut names = self.names_where(|entry| predicate(&entry.extras));
-        names.sort();
-        names
-    }
-
-    /// Calls `read` with an entry, without cloning it. `read` runs under the table's lock, and must take no other lock.
-    pub(crate) fn with_entry<R>(&self, name: &str, read: impl FnOnce(&Entry<V>) -> R) -> Option<R> {
-        self.0.read().items.get(name).map(read)
-    }
-
-    /// Combines a changed item with the extras that the table currently has for it.
-    pub(crate) fn with_current_extras(&self, item: V) -> Entry<V> {
-        let extras = self
-            .entry(item.name())
-            .map(|known| known.extras)
-            .unwrap_or_default();
-        Extended {
-            base: Arc::new(item),
-            extras,
-        }
+    /// Calls `read` with an item, which is cheaper than `get`. `read` runs under the table's lock, and must take no
+    /// other lock.
+    pub(crate) fn with_entry<R>(&self, name: &str, read: impl FnOnce(&V) -> R) -> Option<R> {
+        self.0.read().items.get(name).map(|item| read(item))
     }
 
     /// Whether an item has this name.
@@ -147,26 +121,11 @@ impl<V: Item> Table<V> {
     /// All items with the version they belong to.
     pub fn snapshot(&self) -> (DataVersion, Vec<Arc<V>>) {
         let table = self.0.read();
-        (
-            table.version,
-            table
-                .items
-                .values()
-                .map(|entry| entry.base.clone())
-                .collect(),
-        )
-    }
-
-    pub(crate) fn entries(&self) -> (DataVersion, Entries<V>) {
-        let (version, items) = {
-            let table = self.0.read();
-            (table.version, table.items.clone())
-        };
-        (version, items.into_iter().collect())
+        (table.version, table.items.values().cloned().collect())
     }
 
     /// The names of the items that satisfy `predicate`, which must take no lock.
-    pub(crate) fn names_where(&self, predicate: impl Fn(&Entry<V>) -> bool) -> Vec<String> {
+    pub(crate) fn names_where(&self, predicate: impl Fn(&V) -> bool) -> Vec<String> {
         let table = self.0.read();
         let matching = table.items.iter().filter(|(_, entry)| predicate(entry));
         matching.map(|(name, _)| name.clone()).collect()
@@ -191,14 +150,14 @@ impl<V: Item> Table<V> {
         }
     }
 
-    /// All items by name.
-    pub fn to_map(&self) -> (DataVersion, BTreeMap<String, V>) {
+    /// A copy of all items, by name.
+    pub(crate) fn entries(&self) -> (DataVersion, Entries<V>) {
         let (version, items) = self.snapshot();
         let named = |item: Arc<V>| (item.name().to_owned(), (*item).clone());
         (version, items.into_iter().map(named).collect())
     }
 
-    pub(crate) fn set(&self, version: DataVersion, item: Entry<V>) {
+    pub(crate) fn set(&self, version: DataVersion, item: Arc<V>) {
         let mut table = self.0.write();
         table.version = version;
         table.history.record(item.name());
@@ -217,8 +176,9 @@ impl<V: Item> Table<V> {
     }
 
     pub(crate) fn replace(&self, version: DataVersion, items: Entries<V>) {
+        let shared = |(name, item)| (name, Arc::new(item));
         self.swap(&Self(RwLock::new(Content {
-            items: items.into_iter().collect(),
+            items: items.into_iter().map(shared).collect(),
             version,
             history: History::default(),
         })));

@@ -227,7 +227,7 @@ impl Tables {
         let topics = listed_topics.into_iter().filter_map(|topic| {
             Some(vec![Change::Topic(
                 self.topics.version(),
-                self.topics.entry(&topic.topic_name)?,
+                self.topics.get(&topic.topic_name)?,
             )])
         });
         let low_watermarks = self
@@ -245,7 +245,7 @@ impl Tables {
         let groups = listed_groups.into_iter().filter_map(|group| {
             Some(vec![Change::Group(
                 self.groups.version(),
-                self.groups.entry(&group.group_name)?,
+                self.groups.get(&group.group_name)?,
             )])
         });
         let offsets = self

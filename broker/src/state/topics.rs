@@ -1,11 +1,8 @@
 //! The broker's table of topics, and the system topics that every master has.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use minimq_protocol::body::{
-    BodyError, DataVersion, FullTopicTable, TopicConfig, TopicConfigWrapper, TopicExtras,
-};
+use minimq_protocol::body::{BodyError, DataVersion, TopicConfig, TopicConfigWrapper};
 use minimq_protocol::internal::READ_WRITE;
 use minimq_protocol::internal::attributes::{AttributeError, Owner};
 use minimq_protocol::{name, perm};
@@ -16,23 +13,21 @@ use crate::config::BrokerConfig;
 use super::table::{Entries, Item, Table};
 
 impl Item for TopicConfig {
-    type Extras = TopicExtras;
-
     fn name(&self) -> &str {
         &self.topic_name
     }
 
     fn read(json: &[u8]) -> Result<(DataVersion, Entries<Self>), BodyError> {
-        let mut table: FullTopicTable = decode_table(json)?;
+        let mut table: TopicConfigWrapper = decode_table(json)?;
         // The map key overrides the name inside the entry.
         for (name, topic) in &mut table.topic_config_table {
-            Arc::make_mut(&mut topic.base).topic_name.clone_from(name);
+            topic.topic_name.clone_from(name);
         }
         Ok((table.data_version, table.topic_config_table))
     }
 
-    fn remove_unsupported(extras: &mut TopicExtras) -> Vec<AttributeError> {
-        Owner::Topic.remove_unsupported(&mut extras.attributes)
+    fn remove_unsupported(&mut self) -> Vec<AttributeError> {
+        Owner::Topic.remove_unsupported(&mut self.attributes)
     }
 }
 
@@ -49,17 +44,8 @@ impl TopicTable {
     }
 
     /// The table as the body of `GET_ALL_TOPIC_CONFIG`.
-    pub(crate) fn to_body(&self) -> FullTopicTable {
+    pub fn to_body(&self) -> TopicConfigWrapper {
         let (data_version, topic_config_table) = self.entries();
-        FullTopicTable {
-            data_version,
-            topic_config_table,
-        }
-    }
-
-    /// The table in the format of RocketMQ 4.x, without extras.
-    pub fn to_wrapper(&self) -> TopicConfigWrapper {
-        let (data_version, topic_config_table) = self.to_map();
         TopicConfigWrapper {
             data_version,
             topic_config_table,
@@ -67,13 +53,10 @@ impl TopicTable {
     }
 
     /// Like `to_body`, with only this topic.
-    pub(crate) fn single_topic_body(&self, topic: &TopicConfig) -> FullTopicTable {
-        FullTopicTable {
+    pub(crate) fn single_topic_body(&self, topic: &TopicConfig) -> TopicConfigWrapper {
+        TopicConfigWrapper {
             data_version: self.version(),
-            topic_config_table: BTreeMap::from([(
-                topic.topic_name.clone(),
-                self.with_current_extras(topic.clone()),
-            )]),
+            topic_config_table: BTreeMap::from([(topic.topic_name.clone(), topic.clone())]),
         }
     }
 }

@@ -5,6 +5,10 @@ use minimq_protocol::properties::name as property;
 
 use super::half;
 
+/// After this many checks, a transaction counts as undecided, and its checks slow down.
+pub(super) const QUICK_CHECKS: i64 = 15;
+pub(super) const ROUNDS_PER_SLOW_CHECK: u64 = 10;
+
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RoundRules {
     /// When the round started.
@@ -12,10 +16,10 @@ pub(super) struct RoundRules {
     pub(super) now_ms: i64,
     /// The default immunity time, during which a new transaction is not checked.
     pub(super) immunity_ms: i64,
-    /// The number of checks after which a message is discarded.
-    pub(super) max_checks: i64,
-    /// The age at which a message is discarded, whatever its number of checks.
-    pub(super) max_age_ms: i64,
+    /// Whether this round also checks the undecided transactions.
+    pub(super) has_slow_checks: bool,
+    /// The number of checks after which a message is discarded. Such a limited series of checks does not slow down.
+    pub(super) max_checks: Option<i64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,11 +36,13 @@ pub(super) struct HalfMessageInfo {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Decision {
-    /// The message is too old, or its producer was asked too often.
+    /// The producer was asked too often.
     Discard,
     /// Requeue the message, and ask its producer.
     AskProducer,
-    /// Requeue the message without asking, because it is not due for a check yet.
+    /// Requeue the message without asking, because it is between two slow checks.
+    SkipCheck,
+    /// Requeue the message without asking, because it is not due for its first check yet.
     Requeue,
     /// This message and all later ones are too young, so the round ends.
     EndRound,
@@ -62,7 +68,7 @@ impl HalfMessageInfo {
 
     pub(super) fn decide(&self, rules: &RoundRules) -> Decision {
         let age_ms = rules.now_ms - self.born_ms;
-        if self.check_count >= rules.max_checks || age_ms > rules.max_age_ms {
+        if rules.max_checks.is_some_and(|max| self.check_count >= max) {
             return Decision::Discard;
         }
         // The scan has reached the messages stored since this round started, including those that it requeued.
@@ -78,6 +84,12 @@ impl HalfMessageInfo {
             // A custom immunity time may be long, so later messages must not wait for it.
             Some(immunity_ms) if age_ms < immunity_ms => Decision::Requeue,
             None if age_ms < rules.immunity_ms => Decision::EndRound,
+            _ if self.check_count >= QUICK_CHECKS
+                && rules.max_checks.is_none()
+                && !rules.has_slow_checks =>
+            {
+                Decision::SkipCheck
+            }
             _ => Decision::AskProducer,
         }
     }
@@ -91,8 +103,8 @@ mod tests {
         start_ms: 100_000,
         now_ms: 100_000,
         immunity_ms: 6_000,
-        max_checks: 15,
-        max_age_ms: 1_000_000,
+        has_slow_checks: false,
+        max_checks: None,
     };
 
     fn aged(age_ms: i64) -> HalfMessageInfo {
@@ -135,14 +147,27 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_was_checked_too_often_or_is_too_old_is_discarded() {
-        let asked = |check_count| HalfMessageInfo {
-            check_count,
-            ..aged(60_000)
+    fn checks_slow_down_unless_their_number_is_limited() {
+        let decide = |rules, check_count| {
+            HalfMessageInfo {
+                check_count,
+                ..aged(60_000)
+            }
+            .decide(&rules)
         };
-        assert_eq!(asked(14).decide(&RULES), Decision::AskProducer);
-        assert_eq!(asked(15).decide(&RULES), Decision::Discard);
-        assert_eq!(aged(1_000_001).decide(&RULES), Decision::Discard);
+        assert_eq!(decide(RULES, 14), Decision::AskProducer);
+        assert_eq!(decide(RULES, 15), Decision::SkipCheck);
+        let slow_round = RoundRules {
+            has_slow_checks: true,
+            ..RULES
+        };
+        assert_eq!(decide(slow_round, 100_000), Decision::AskProducer);
+        let limited = RoundRules {
+            max_checks: Some(20),
+            ..RULES
+        };
+        assert_eq!(decide(limited, 19), Decision::AskProducer);
+        assert_eq!(decide(limited, 20), Decision::Discard);
     }
 
     #[test]

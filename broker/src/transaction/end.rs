@@ -56,6 +56,14 @@ pub(crate) enum EndOutcome {
     Repeated(RepeatedEnd),
 }
 
+/// A commit that waits until its duplicates can be found.
+pub(crate) struct WaitingCommit(EndPlan);
+
+pub(crate) enum EndStart {
+    Done(EndOutcome),
+    Waiting(WaitingCommit),
+}
+
 pub(crate) struct RepeatedEnd {
     half: MessageView,
     commit: bool,
@@ -78,13 +86,34 @@ impl Transactions {
         &self,
         header: &EndTransactionRequest<'_>,
         is_grpc_client: bool,
-    ) -> Result<EndOutcome, Refusal> {
+    ) -> Result<EndStart, Refusal> {
         let durability = self.log.capture_durability();
         let config = self.config.to_arc();
         let Some(end) = plan(self, &config, header, is_grpc_client)? else {
-            return Ok(EndOutcome::Undecided);
+            return Ok(EndStart::Done(EndOutcome::Undecided));
         };
-        Ok(match end.store(self, &config)? {
+        if end.commit && self.repeats.lacks_window(end.real_topic(), &end.half) {
+            return Ok(EndStart::Waiting(WaitingCommit(end)));
+        }
+        self.store_end(end, &config, durability).map(EndStart::Done)
+    }
+
+    pub(crate) async fn commit_after_wait(
+        &self,
+        WaitingCommit(end): WaitingCommit,
+    ) -> Result<EndOutcome, Refusal> {
+        let loaded = self.repeats.load_window(end.real_topic());
+        self.stopping.run_until_cancelled(loaded).await;
+        self.store_end(end, &self.config.to_arc(), self.log.capture_durability())
+    }
+
+    fn store_end(
+        &self,
+        end: EndPlan,
+        config: &BrokerConfig,
+        durability: Durability,
+    ) -> Result<EndOutcome, Refusal> {
+        Ok(match end.store(self, config)? {
             Stored::Now => EndOutcome::Stored(durability.for_change_ending_at(self.log.end())),
             Stored::Before => EndOutcome::Repeated(RepeatedEnd {
                 half: end.half,
@@ -235,6 +264,13 @@ fn read_half_message(transactions: &Transactions, log_offset: i64) -> Result<Mes
 }
 
 impl EndPlan {
+    fn real_topic(&self) -> &str {
+        self.half
+            .properties()
+            .get(property::REAL_TOPIC)
+            .unwrap_or_default()
+    }
+
     /// Chooses the topic and queue of the committed message. If it has a delay level, it goes to that level's queue, so
     /// the delay starts at the commit.
     fn plan_commit(&mut self, transactions: &Transactions) -> Result<(), Refusal> {
@@ -298,14 +334,14 @@ impl EndPlan {
         {
             return Ok(Stored::Before);
         }
-        // On a topic with deduplication, a retried send may have opened several transactions for one message. Only the
-        // first commit delivers it.
+        // A retried send may have opened several transactions for one message. With deduplication, only the first
+        // commit delivers it.
         let mut duplicates = None;
         if self.commit {
             half::refuse_deleted_topic(transactions, &self.half)?;
-            let topic = self.half.properties().get(property::REAL_TOPIC);
-            duplicates =
-                topic.and_then(|topic| transactions.repeats.duplicates_of(topic, &self.half));
+            duplicates = transactions
+                .repeats
+                .duplicates_of(self.real_topic(), &self.half);
         }
         let is_committed_already = duplicates
             .as_ref()
@@ -412,6 +448,6 @@ impl RepeatedEnd {
             key = self.half.unique_key(),
             "the end of a transaction is refused. {why}"
         );
-        Err(Refusal::new(response::ILLEGAL_OPERATION, why))
+        Err(Refusal::new(response::ILLEGAL_OPERATION, why).with_kind(RefusalKind::OppositeEnd))
     }
 }

@@ -3,8 +3,8 @@
 //!
 //! A round scans the half messages in order, and checks those that have not ended. A message is not checked during its
 //! *immunity time*, which gives the producer time to end the transaction. The queue is append-only, so a message that a
-//! later round must see again is requeued. After too many checks it is *discarded* to `TRANS_CHECK_MAX_TIME_TOPIC`,
-//! from where an operator can resume it.
+//! later round must see again is requeued. After many checks, only some rounds check it. If the operator has set
+//! `transactionCheckMax`, it is instead *discarded* to `TRANS_CHECK_MAX_TIME_TOPIC`, from where it can be resumed.
 //!
 //! A transaction can thus have several copies, and the producer may answer for any of them. A transaction is identified
 //! by `original_offset`, the queue offset of its first half message. Copies and op messages carry that offset as their
@@ -16,10 +16,11 @@ mod end;
 mod half;
 mod resume;
 mod round;
-mod unasked;
+mod stuck;
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_protocol::delay_level::DelayLevels;
@@ -37,7 +38,7 @@ use crate::statistics::Stats;
 use crate::waiting::Waiting;
 
 pub(crate) use asker::Asker;
-pub(crate) use end::EndOutcome;
+pub(crate) use end::{EndOutcome, EndStart};
 pub(crate) use half::{STARTED_MS_PROPERTY, real_queue};
 
 pub(crate) struct Transactions {
@@ -55,14 +56,19 @@ pub(crate) struct Transactions {
     pub(crate) waiting: Arc<Waiting>,
     pub(crate) producers: Arc<dyn Producers>,
     pub(crate) repeats: Arc<dyn CommitDedup>,
-    /// The open transactions that cannot be checked, counted by producer group.
-    pub(crate) unasked: Mutex<unasked::UnreachableGroups>,
+    pub(crate) stuck: Mutex<stuck::StuckTransactions>,
     pub(crate) stopping: CancellationToken,
 }
 
-/// Finds transactions that carry the same message, because a producer retried its send. Callers hold the journal's
-/// write lock, so no two commits run concurrently.
+/// Finds transactions that carry the same message, because a producer retried its send. Callers of `duplicates_of`
+/// and `record_commit` hold the journal's write lock, so no two commits run concurrently.
 pub(crate) trait CommitDedup: Send + Sync {
+    /// Whether the duplicates of `half` cannot be found before `load_window`.
+    fn lacks_window(&self, topic: &str, half: &MessageView) -> bool;
+
+    /// Gives up after a short time.
+    fn load_window<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, ()>;
+
     /// The duplicates of `half`. `None` if the message is not deduplicated in `topic`.
     fn duplicates_of(&self, topic: &str, half: &MessageView) -> Option<DuplicateTransactions>;
 

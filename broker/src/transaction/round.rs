@@ -10,8 +10,9 @@
 //!
 //! * All op messages are read before a producer is asked, even those that arrived during the round.
 //! * Requeuing a message during a custom immunity time does not count as a check.
-//! * A round in which no producer is connected does not count as a check either, until the message is older than
-//!   `transactionWaitForProducerMillis`.
+//! * A round in which no producer is connected does not count as a check either, except with `transactionCheckMax` for
+//!   a message that is older than `transactionWaitForProducerMillis`.
+//! * Nothing is discarded for its age, or without `transactionCheckMax`.
 //! * Ending a half message also ends its copies.
 //! * Half messages outlive retention. A *move-only* round, which checks nothing, copies them out of expiring log files.
 
@@ -36,11 +37,11 @@ use crate::log::journal::{Origin, first_half_offset};
 use crate::log::records::{copy_of, with_properties};
 use crate::log::{DiskAllowance, Durability};
 use crate::statistics::Ending;
-use crate::waiting::{Work, copy_fits, max_transaction_ms};
+use crate::waiting::{Work, copy_fits};
 
-use super::decide::{Decision, HalfMessageInfo, RoundRules};
+use super::decide::{Decision, HalfMessageInfo, QUICK_CHECKS, ROUNDS_PER_SLOW_CHECK, RoundRules};
 use super::half::{BATCH, QUEUE};
-use super::unasked::UnreachableGroups;
+use super::stuck::{Cause, StuckTransactions};
 use super::{Transactions, half};
 
 /// Time limit of a round. The next round continues where it stopped.
@@ -52,6 +53,7 @@ struct Round {
     config: Arc<BrokerConfig>,
     /// Set in a move-only round: the half messages that lie below this log offset are copied to the end of the log.
     moves_below: Option<i64>,
+    has_slow_checks: bool,
     start_ms: i64,
     started: Instant,
     /// The offsets of `CID_RMQ_SYS_TRANS` in the half queue and the op queue when the round started.
@@ -67,7 +69,7 @@ struct Round {
     /// Half messages whose producers are still to be asked, with the properties and the position of their copies.
     pending_checks: Vec<(MessageView, PropertiesBuf, AppendResult)>,
     asked: usize,
-    unreachable: UnreachableGroups,
+    stuck: StuckTransactions,
     discarded: usize,
     failure: Option<Refusal>,
 }
@@ -80,6 +82,7 @@ enum ScanControl {
 impl Transactions {
     pub(crate) async fn check_transactions(self: Arc<Self>) {
         let mut last_check = tokio::time::Instant::now();
+        let mut check_rounds = 0;
         loop {
             let period_ms = self.config.get().broker.transaction_check_interval.max(100) as u64;
             let until_next_check =
@@ -92,22 +95,35 @@ impl Transactions {
                     Some(self.waiting.moves_below().unwrap_or(0))
                 }
             };
-            if self.check_round(moves_below).await.is_err() {
+            let has_slow_checks = check_rounds % ROUNDS_PER_SLOW_CHECK == 0;
+            if self
+                .check_round(moves_below, has_slow_checks)
+                .await
+                .is_err()
+            {
                 tracing::error!("a round over half messages failed; the next one is tried in time");
             }
             match moves_below {
                 Some(_) => tokio::time::sleep(PAUSE_AFTER_MOVE).await,
-                None => last_check = tokio::time::Instant::now(),
+                None => {
+                    last_check = tokio::time::Instant::now();
+                    check_rounds += 1;
+                }
             }
         }
     }
 
     /// Runs one round. Fails only if a step has panicked.
-    async fn check_round(self: &Arc<Self>, moves_below: Option<i64>) -> Result<(), JoinError> {
+    async fn check_round(
+        self: &Arc<Self>,
+        moves_below: Option<i64>,
+        has_slow_checks: bool,
+    ) -> Result<(), JoinError> {
         let transactions = self.clone();
-        let Some(mut round) = in_thread(move || transactions.begin_round(moves_below)).await?
+        let Some(mut round) =
+            in_thread(move || transactions.begin_round(moves_below, has_slow_checks)).await?
         else {
-            *self.unasked.lock() = UnreachableGroups::default();
+            *self.stuck.lock() = StuckTransactions::default();
             return Ok(());
         };
         let mut has_more = true;
@@ -124,7 +140,11 @@ impl Transactions {
 
     /// Prepares a round. Returns `None` if this broker is not the master, is fenced, or has never stored a half
     /// message.
-    fn begin_round(self: &Arc<Self>, moves_below: Option<i64>) -> Option<Round> {
+    fn begin_round(
+        self: &Arc<Self>,
+        moves_below: Option<i64>,
+        has_slow_checks: bool,
+    ) -> Option<Round> {
         let reader = self.store.reader();
         let durability = self.log.capture_durability().allow_without_slave();
         // Only a master can lock the journal for writing.
@@ -161,6 +181,7 @@ impl Transactions {
             initial_offsets: (half_stored, op_stored),
             config: self.config.to_arc(),
             moves_below,
+            has_slow_checks,
             start_ms: self.clock.now_ms(),
             started: Instant::now(),
             ended_half_offsets: HashSet::new(),
@@ -170,7 +191,7 @@ impl Transactions {
             durability,
             pending_checks: Vec::new(),
             asked: 0,
-            unreachable: UnreachableGroups::default(),
+            stuck: StuckTransactions::default(),
             discarded: 0,
             failure: None,
         };
@@ -213,17 +234,11 @@ impl Round {
                 .record_outcome(Work::MovingHalfMessages, self.failure.as_ref());
             return;
         }
-        for (group, transactions) in self.unreachable.counts() {
-            tracing::warn!(
-                group,
-                transactions,
-                "transactions are not decided, and no producer of their group can be asked: start one"
-            );
-        }
+        self.stuck.warn();
         self.transactions
-            .unasked
+            .stuck
             .lock()
-            .update(self.unreachable, self.next_half);
+            .update(self.stuck, self.next_half);
     }
 
     /// Reads messages of a queue. Returns where to continue; `None` if there are no more messages.
@@ -292,8 +307,7 @@ impl Round {
             };
         }
         let broker_config = &self.config.broker;
-        // `None` while expiry is suspended because the wall clock cannot be trusted. No message is then discarded for
-        // its age.
+        // `None` while expiry is suspended because the wall clock cannot be trusted.
         let trusted_ms = self
             .transactions
             .log
@@ -305,11 +319,8 @@ impl Round {
             start_ms: self.start_ms,
             now_ms: trusted_ms.unwrap_or_else(|| self.transactions.clock.now_ms()),
             immunity_ms: broker_config.transaction_time_out,
-            max_checks: broker_config.transaction_check_max,
-            max_age_ms: match trusted_ms {
-                Some(_) => max_transaction_ms(&self.config),
-                None => i64::MAX,
-            },
+            has_slow_checks: self.has_slow_checks,
+            max_checks: broker_config.transaction_check_max.checks(),
         };
         let half = HalfMessageInfo {
             born_ms: half::started_ms(message),
@@ -337,16 +348,17 @@ impl Round {
             Decision::EndRound => ScanControl::Stop,
             Decision::Discard => self.discard(message, &half),
             Decision::Requeue => self.requeue(message),
-            Decision::AskProducer if self.transactions.producers.can_be_asked(message) => {
-                self.requeue_for_check(message, half.check_count + 1)
-            }
-            Decision::AskProducer => {
-                // No producer is reachable. The attempt counts as a check only if the transaction is older than
-                // `transactionWaitForProducerMillis`.
-                let is_overdue = trusted_ms.is_some()
+            Decision::AskProducer | Decision::SkipCheck
+                if !self.transactions.producers.can_be_asked(message) =>
+            {
+                let counts_as_check = rules.max_checks.is_some()
+                    && trusted_ms.is_some()
                     && rules.now_ms - half.born_ms >= self.config.transaction_wait_ms;
-                self.requeue_without_producer(message, half.check_count + i64::from(is_overdue))
+                let checks = half.check_count + i64::from(counts_as_check);
+                self.requeue_stuck(message, checks, Cause::NoProducer)
             }
+            Decision::AskProducer => self.requeue_for_check(message, half.check_count + 1),
+            Decision::SkipCheck => self.requeue_stuck(message, half.check_count, Cause::Undecided),
         }
     }
 
@@ -447,15 +459,11 @@ impl Round {
         }
     }
 
-    fn requeue_without_producer(&mut self, message: &MessageView, checks: i64) -> ScanControl {
+    fn requeue_stuck(&mut self, message: &MessageView, checks: i64, cause: Cause) -> ScanControl {
         let added = [(property::TRANSACTION_CHECK_TIMES, &*checks.to_string())];
         match self.append_copy(message, name::TRANS_HALF_TOPIC, &added) {
             Ok((_, stored)) => {
-                let group = message
-                    .properties()
-                    .get(property::PGROUP)
-                    .unwrap_or_default();
-                self.unreachable.add(group, stored.queue_offset.get());
+                self.stuck.add(cause, message, stored.queue_offset.get());
                 ScanControl::Continue
             }
             Err(error) => self.stop_with_failure(error, "a half message could not be kept waiting"),
@@ -466,6 +474,10 @@ impl Round {
         let added = [(property::TRANSACTION_CHECK_TIMES, &*checks.to_string())];
         match self.append_copy(message, name::TRANS_HALF_TOPIC, &added) {
             Ok((properties, stored)) => {
+                if checks >= QUICK_CHECKS {
+                    self.stuck
+                        .add(Cause::Undecided, message, stored.queue_offset.get());
+                }
                 self.pending_checks
                     .push((message.clone(), properties, stored));
                 ScanControl::Continue

@@ -72,11 +72,3 @@ pub(crate) fn refuse_timer(
         None => Ok(()),
     }
 }
-
-/// How long a transaction may stay open.
-pub(crate) fn max_transaction_ms(config: &BrokerConfig) -> i64 {
-    let retention_s = config.store.file_reserved_time.saturating_mul(3_600);
-    retention_s
-        .max(config.timers.max_delay_s)
-        .saturating_mul(1000)
-}

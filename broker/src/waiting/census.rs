@@ -10,7 +10,6 @@ use crate::log::journal::first_half_offset;
 use crate::state::TIMERS_PER_BLOCK;
 
 use super::Waiting;
-use super::accept::max_transaction_ms;
 use super::queue::{WaitKind, WaitQueue, WaitingRecord};
 use super::schedule::Timer;
 
@@ -71,6 +70,7 @@ impl Waiting {
                 WaitKind::Timers => RemainsKind::Timers,
                 WaitKind::DelayLevel(_) => RemainsKind::Delays,
                 WaitKind::HalfMessages => RemainsKind::Transactions,
+                WaitKind::DeadLetters => RemainsKind::DeadLetters,
             };
             let mut read_bytes = 0;
             for start in
@@ -104,7 +104,7 @@ impl Waiting {
             // A half message cannot be judged by its own offset. It may be a copy made by a check, and a copy's offset
             // is marked as ended even while its transaction is open. `count_record` checks the original's offset
             // instead.
-            WaitKind::HalfMessages | WaitKind::DelayLevel(_) => false,
+            WaitKind::HalfMessages | WaitKind::DelayLevel(_) | WaitKind::DeadLetters => false,
         }
     }
 
@@ -121,10 +121,7 @@ impl Waiting {
             if !self.log.tables().ended_transactions.contains(first_offset)
                 && census.transactions.insert(first_offset)
             {
-                let expires_ms = record
-                    .born_timestamp()
-                    .saturating_add(max_transaction_ms(&self.config.get()));
-                census.add(kind, Some(topic), Some(expires_ms));
+                census.add(kind, Some(topic), None);
             }
         } else if topic.starts_with(name::RETRY_PREFIX) {
             census.add(RemainsKind::Retries, Some(topic), Some(due_ms));

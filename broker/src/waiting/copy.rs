@@ -62,7 +62,7 @@ impl Waiting {
     ) -> Result<(), Refusal> {
         let level = match queue.kind {
             WaitKind::DelayLevel(level) => Some(level),
-            WaitKind::Timers | WaitKind::HalfMessages => None,
+            WaitKind::Timers | WaitKind::HalfMessages | WaitKind::DeadLetters => None,
         };
         debug_assert!(queue.kind == WaitKind::Timers || level.is_some() && timers.len() == 1);
         let now_ms = self.clock.now_ms();

@@ -1,5 +1,5 @@
 //! Answers the admin request that lists a topic's waiting timers, optionally only those with a given key. Results are
-//! paginated in the order of due time and offset in the internal timer queue.
+//! paginated in the order of due time and offset in the internal timer queue. The same request lists open transactions.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +11,8 @@ use minimq_protocol::properties::name as property;
 use minimq_protocol::timer::{RecallHandle, stored_due_ms};
 
 use crate::base::Refusal;
+use crate::log::journal::first_half_offset;
+use crate::state::TIMERS_PER_BLOCK;
 
 use super::Waiting;
 use super::listings::PageCursor;
@@ -18,6 +20,7 @@ use super::queue::{WaitQueue, WaitingRecord};
 use super::schedule::Timer;
 
 const MAX_PAGE_SIZE: usize = 256;
+const MAX_LISTED_TRANSACTIONS: usize = 10_000;
 /// The timers of all topics share one queue, so a request may read many records before it has filled a page.
 const MAX_RECORDS_READ: usize = 50_000;
 /// Maximum number of timers with one key that are cached for later pages.
@@ -34,6 +37,9 @@ impl Waiting {
             .unwrap_or(0)
             .clamp(1, MAX_PAGE_SIZE);
         self.metadata.check_topic_length(header.topic)?;
+        if header.transactions {
+            return Ok(build_page(self.list_transactions(header)?, None));
+        }
         let cursor = PageCursor {
             topic: header.topic.to_owned(),
             key: header.key.map(str::to_owned),
@@ -44,6 +50,54 @@ impl Waiting {
             (Some(queue), Some(key)) => self.list_by_key(&queue, key, cursor, max),
             (Some(queue), None) => self.list_by_due_time(&queue, cursor, max),
         }
+    }
+
+    /// Reads the half messages that the next round of checks reads too.
+    fn list_transactions(
+        &self,
+        header: &GetWaitingMessagesRequest<'_>,
+    ) -> Result<Vec<WaitingMessage>, Refusal> {
+        let mut messages = Vec::new();
+        let Some(queue) = WaitQueue::half_messages(&self.store) else {
+            return Ok(messages);
+        };
+        let max = usize::try_from(header.max_num)
+            .unwrap_or(0)
+            .clamp(1, MAX_LISTED_TRANSACTIONS);
+        // A running round leaves two copies of a half message in the waiting range.
+        let mut listed = BTreeSet::new();
+        let offsets = queue.waiting_offsets(self.log.tables());
+        for start in offsets.clone().step_by(TIMERS_PER_BLOCK as usize) {
+            for entry in queue.range(start..offsets.end.min(start + TIMERS_PER_BLOCK))? {
+                let Some(half) = queue.messages(&[entry?])?.pop().flatten() else {
+                    continue;
+                };
+                if half.topic != header.topic || self.log.is_wait_over(&half.record) == Some(true) {
+                    continue;
+                }
+                let group = half
+                    .record
+                    .properties()
+                    .get(property::PGROUP)
+                    .unwrap_or_default();
+                let message = WaitingMessage {
+                    due_timestamp: 0,
+                    producer_group: Some(group.to_owned()),
+                    recall_handle: None,
+                    ..self.to_list_item(&half)
+                };
+                if header.producer_group.is_none_or(|wanted| wanted == group)
+                    && header.key.is_none_or(|key| has_key(&message, key))
+                    && listed.insert(first_half_offset(&half.record))
+                {
+                    messages.push(message);
+                }
+                if messages.len() == max {
+                    return Ok(messages);
+                }
+            }
+        }
+        Ok(messages)
     }
 
     fn list_by_key(
@@ -103,12 +157,7 @@ impl Waiting {
             };
             let message = self.to_list_item(&waiting);
             // The key index compares only hashes, so check the key itself.
-            let has_key = message.id == key
-                || message
-                    .keys
-                    .split(' ')
-                    .any(|message_key| message_key == key);
-            if has_key && sort_key(&message) > cursor.after {
+            if has_key(&message, key) && sort_key(&message) > cursor.after {
                 matches.insert(Timer {
                     due_ms: message.due_timestamp,
                     offset: message.timer_offset,
@@ -184,12 +233,17 @@ impl Waiting {
                 physical_offset: record.physical_offset(),
             }
             .to_string(),
+            producer_group: None,
             queue_id: *queue_id,
             recall_handle: RecallHandle::text(topic, &self.identity.name, due_ms, properties),
             tags: text(property::TAGS),
             timer_offset: record.queue_offset(),
         }
     }
+}
+
+fn has_key(message: &WaitingMessage, key: &str) -> bool {
+    message.id == key || message.keys.split(' ').any(|own| own == key)
 }
 
 fn sort_key(message: &WaitingMessage) -> (i64, i64) {

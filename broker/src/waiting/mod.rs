@@ -6,6 +6,8 @@
 //! - A message is never delivered early, even if it was stored under a different or wrong clock.
 //! - A message is dropped if its topic is deleted, and never reaches a later topic of that name.
 //!
+//! Dead letters wait too, for an operator. The first rule holds for them, and `consume::retries` moves them.
+//!
 //! All timers are records in one internal queue, which is divided into *blocks* of `TIMERS_PER_BLOCK` consecutive
 //! offsets. The journal records which timers are finished. Despite its name, the type `Timer` stands for an entry of
 //! any queue of waiting messages. Half messages are scheduled by the `transaction` module.
@@ -13,6 +15,7 @@
 mod accept;
 mod census;
 mod copy;
+mod letters;
 mod levels;
 mod list;
 mod listings;
@@ -40,10 +43,11 @@ use crate::metadata::Metadata;
 use crate::state::{DelayQueue, TopicTable};
 use crate::statistics::Stats;
 
-pub(crate) use accept::{invalid_timer_value, max_transaction_ms, refuse_timer, validated_due_ms};
+pub(crate) use accept::{invalid_timer_value, refuse_timer, validated_due_ms};
 pub(crate) use census::Census;
 pub(crate) use copy::copy_fits;
 pub(crate) use queue::WaitQueue;
+pub(crate) use schedule::Timer;
 pub(crate) use timers::{LATENESS_BUCKETS_MS, Timers};
 
 pub(crate) struct Waiting {
@@ -67,6 +71,7 @@ pub(crate) struct Waiting {
 pub(crate) struct WaitingState {
     retained: Mutex<retention::RetainedLog>,
     reserve: retention::DiskReserve,
+    letter_topics: Mutex<Option<letters::LetterTopics>>,
     /// For each failing kind of work: the last error, and the number of consecutive failures.
     problems: Mutex<BTreeMap<Work, (String, u64)>>,
     /// Notified when half messages block the deletion of a log file, and so have to be moved.
@@ -78,6 +83,7 @@ pub(crate) enum Work {
     Timers,
     DelayLevels,
     MovingHalfMessages,
+    MovingDeadLetters,
 }
 
 impl WaitingState {
@@ -102,6 +108,7 @@ impl WaitingState {
             Work::Timers => "timed messages are not delivered",
             Work::DelayLevels => "delayed messages and retries are not delivered",
             Work::MovingHalfMessages => "open transactions keep old log files",
+            Work::MovingDeadLetters => "dead letters keep old log files",
         };
         let problem = format!("{what}: {}", refusal.remark);
         let mut problems = self.problems.lock();

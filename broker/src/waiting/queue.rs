@@ -1,5 +1,5 @@
 //! Reads the internal queues in which messages wait: one for timers, one for each delay level, and one for half
-//! messages.
+//! messages. The queue of a dead-letter topic is read in the same way.
 //!
 //! For timers and delay levels, a queue entry's tags code holds the due time. The type `Timer` stands for an entry of
 //! any of these queues.
@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use minimq_journal::{LETTER_MOVER_GROUP, LETTER_QUEUE_ID};
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 use minimq_protocol::name::{JOURNAL_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC};
@@ -15,7 +16,7 @@ use minimq_protocol::properties::name as property;
 use minimq_protocol::timer::{added, stored_due_ms};
 use minimq_store::consume_queue::ConsumeQueue;
 use minimq_store::consume_queue::QueueEntry;
-use minimq_store::internal::intact_records;
+use minimq_store::internal::{QueueUsage, intact_records};
 use minimq_store::{Blocking, PhysicalOffset, ReadError, Store, StoreError};
 
 use crate::log::is_target_topic_deleted;
@@ -28,6 +29,7 @@ pub(crate) enum WaitKind {
     Timers,
     DelayLevel(i32),
     HalfMessages,
+    DeadLetters,
 }
 
 /// One internal queue of waiting messages. The store has no such queue before its first message.
@@ -50,6 +52,12 @@ impl<'s> WaitQueue<'s> {
         Some(Self { kind, store, queue })
     }
 
+    pub(crate) fn dead_letters(store: &'s Store, topic: &str) -> Option<Self> {
+        let kind = WaitKind::DeadLetters;
+        let queue = store.queues().get(topic, LETTER_QUEUE_ID)?;
+        Some(Self { kind, store, queue })
+    }
+
     /// The queues of all delay levels, each with its level, including levels that `messageDelayLevel` no longer
     /// defines.
     pub(crate) fn levels(store: &'s Store) -> impl Iterator<Item = (i32, Self)> {
@@ -63,6 +71,7 @@ impl<'s> WaitQueue<'s> {
             })
     }
 
+    /// The internal queues, without those of dead letters.
     pub(crate) fn all(store: &'s Store) -> impl Iterator<Item = Self> {
         let levels = Self::levels(store).map(|(_, queue)| queue);
         levels
@@ -81,17 +90,36 @@ impl<'s> WaitQueue<'s> {
                     .offsets
                     .get(name::TRANS_CONSUMER_GROUP, TRANS_HALF_TOPIC, 0)
             }
+            WaitKind::DeadLetters => {
+                tables
+                    .offsets
+                    .get(LETTER_MOVER_GROUP, self.topic(), LETTER_QUEUE_ID)
+            }
         };
         first.unwrap_or(start).max(start)..end
     }
 
+    pub(crate) fn topic(&self) -> &str {
+        self.queue.topic()
+    }
+
+    /// Estimates the mean size of the queue's records from a sample.
+    pub(crate) fn mean_record_size(&self) -> Result<i64, StoreError> {
+        let mut usage = QueueUsage::from_memory(&self.queue);
+        usage
+            .refine(&self.queue)
+            .map_err(ReadError::into_store_error)?;
+        let Range { start, end } = self.offsets();
+        Ok(usage.bytes / (end - start).max(1))
+    }
+
     /// The log offset of the message at this queue offset. `None` if its record is lost, so that its entry is a filler.
-    pub(super) fn log_offset(&self, offset: i64) -> Result<Option<i64>, StoreError> {
+    pub(crate) fn log_offset(&self, offset: i64) -> Result<Option<i64>, StoreError> {
         let entry = self.store.reader().checked_entry(&self.queue, offset)?;
         Ok((!entry.is_filler()).then_some(entry.physical_offset))
     }
 
-    /// The entries at these offsets, each with its due time. The due time of a half message is meaningless.
+    /// The entries at these offsets, each with its due time. That of a half message or a letter is meaningless.
     pub(crate) fn range(
         &self,
         offsets: Range<i64>,
@@ -107,6 +135,14 @@ impl<'s> WaitQueue<'s> {
         &self,
         timers: &[Timer],
     ) -> Result<Vec<Option<WaitingRecord>>, StoreError> {
+        let records = self.records(timers)?.into_iter();
+        Ok(records
+            .map(|record| WaitingRecord::of(record?, self.store))
+            .collect())
+    }
+
+    /// An item is `None` if the record is lost.
+    pub(crate) fn records(&self, timers: &[Timer]) -> Result<Vec<Option<MessageView>>, StoreError> {
         // A size of 0 marks a lost record. It is not read, and so has no item in `records`.
         let locations = timers.iter().filter(|timer| timer.size > 0);
         let locations: Vec<_> = locations
@@ -116,8 +152,7 @@ impl<'s> WaitQueue<'s> {
         let next_message = |timer: &Timer| {
             let found = (timer.size > 0).then(|| records.next()?).flatten();
             let record = self.checked_record(timer, found)?;
-            Ok(record
-                .and_then(|record| WaitingRecord::of(MessageView::parse(record).ok()?, self.store)))
+            Ok(record.and_then(|record| MessageView::parse(record).ok()))
         };
         timers.iter().map(next_message).collect()
     }
@@ -135,7 +170,7 @@ impl<'s> WaitQueue<'s> {
         };
         // A due time of 0 means that the record could not be read when `timer` was built.
         let is_doubtful = timer.due_ms == 0 || !reader.may_be_due_at(&record, timer.due_ms);
-        if self.kind != WaitKind::HalfMessages && is_doubtful {
+        if matches!(self.kind, WaitKind::Timers | WaitKind::DelayLevel(_)) && is_doubtful {
             let entry = reader.checked_entry(&self.queue, timer.offset)?;
             if self.timer_from_entry(timer.offset, &entry)?.due_ms != timer.due_ms {
                 let why = std::io::Error::other("a damaged due time has been corrected. Try again");

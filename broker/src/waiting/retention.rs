@@ -8,13 +8,16 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use minimq_store::internal;
+use minimq_store::{PhysicalOffset, Store, internal};
 
 use crate::base::may_block;
 use crate::log::DiskAllowance;
 
 use super::Waiting;
 use super::queue::{WaitKind, WaitQueue};
+
+/// Moving messages is worthwhile only if more than 1/8 of the log is other data.
+const MIN_GAIN_DIVISOR: i64 = 8;
 
 /// The offset from which the log must be retained.
 ///
@@ -26,26 +29,35 @@ pub(super) struct RetainedLog {
     from: i64,
     /// The next value of `from`, and the end of the log when it was computed.
     pending: Option<(i64, i64)>,
-    /// For each queue, `(queue offset, log offset)` of its first waiting message. With this cache, an idle broker need
-    /// not read the queues.
-    first_waiting: HashMap<WaitKind, (i64, i64)>,
+    /// For each queue in which a message waits, `(queue offset, log offset)` of the first one. With this cache, an idle
+    /// broker need not read the queues.
+    first_waiting: HashMap<(WaitKind, String), (i64, i64)>,
 }
 
 impl RetainedLog {
-    /// The log offset of a queue's first waiting message. If it cannot be read, returns the current `from`, so that
-    /// retention does not advance.
-    fn first_log_offset(&mut self, queue: &WaitQueue<'_>, queue_offset: i64) -> i64 {
-        if let Some(&(cached_queue_offset, log_offset)) = self.first_waiting.get(&queue.kind)
-            && cached_queue_offset == queue_offset
-        {
-            return log_offset;
-        }
-        let Ok(Some(log_offset)) = may_block(|| queue.log_offset(queue_offset)) else {
-            return self.from;
+    /// The lowest log offset among the messages at these queue offsets. If one cannot be read, it counts as the current
+    /// `from`, so that retention does not advance.
+    fn lowest_log_offset<'q>(
+        &mut self,
+        store: &Store,
+        first_waiting: impl Iterator<Item = (&'q WaitQueue<'q>, i64)>,
+    ) -> Option<i64> {
+        let cache = std::mem::take(&mut self.first_waiting);
+        let log_offset_of = |(queue, queue_offset): (&WaitQueue<'_>, i64)| {
+            let key = (queue.kind, queue.topic().to_owned());
+            // A dead-letter topic that is deleted and created again uses its queue offsets anew.
+            let cached = cache.get(&key).filter(|(cached_offset, at)| {
+                *cached_offset == queue_offset
+                    && !internal::is_topic_deleted(store, queue.topic(), PhysicalOffset(*at))
+            });
+            let read = || may_block(|| queue.log_offset(queue_offset)).ok().flatten();
+            let Some(log_offset) = cached.map(|(_, at)| *at).or_else(read) else {
+                return self.from;
+            };
+            self.first_waiting.insert(key, (queue_offset, log_offset));
+            log_offset
         };
-        self.first_waiting
-            .insert(queue.kind, (queue_offset, log_offset));
-        log_offset
+        first_waiting.map(log_offset_of).min()
     }
 }
 
@@ -61,16 +73,22 @@ impl Waiting {
     pub(crate) fn advance_retention(&self) {
         self.log.advance_retention(
             |len| self.reserve_for_snapshot(len),
-            |durable_end| self.retain_from(durable_end),
+            |durable_end, snapshot_start| self.retain_from(durable_end, snapshot_start),
         );
     }
 
     /// Returns the log offset from which waiting messages need the log. The log is flushed and confirmed up to
     /// `durable_end`.
-    fn retain_from(&self, durable_end: i64) -> i64 {
+    fn retain_from(&self, durable_end: i64, snapshot_start: Option<i64>) -> i64 {
         // Messages after this offset may not be in their consume queues yet.
         let dispatched = self.store.dispatcher().position().get();
+        // A master without a journal, such as RocketMQ, never moves its dead letters.
+        let letter_topics = snapshot_start.map_or_else(Vec::new, |_| self.letter_topics());
+        let letter_queues = letter_topics
+            .iter()
+            .filter_map(|topic| WaitQueue::dead_letters(&self.store, topic));
         let queues: Vec<_> = WaitQueue::all(&self.store)
+            .chain(letter_queues)
             .map(|queue| (queue.waiting_offsets(self.log.tables()), queue))
             .collect();
         if queues.is_empty() {
@@ -80,9 +98,11 @@ impl Waiting {
         self.set_any_waiting(nonempty_queues().next().is_some());
         let retained = &mut *self.state.retained.lock();
         if retained.pending.is_none() {
-            let log_offsets = nonempty_queues()
-                .map(|(offsets, queue)| retained.first_log_offset(queue, offsets.start));
-            let from = log_offsets.fold(dispatched, i64::min);
+            let first_waiting = nonempty_queues().map(|(offsets, queue)| (queue, offsets.start));
+            let oldest = retained.lowest_log_offset(&self.store, first_waiting);
+            // A slave's tables may still lack a dead-letter topic that was created after their snapshot.
+            let limits = oldest.into_iter().chain(snapshot_start);
+            let from = limits.fold(dispatched, i64::min);
             retained.pending = Some((from, self.log.end()));
         }
         if let Some((from, _)) = retained.pending.take_if(|(_, end)| *end <= durable_end) {
@@ -134,6 +154,24 @@ impl Waiting {
         self.log
             .local_deletion_offset()
             .or_else(|| self.log.slave_deletion_offset())
+    }
+
+    /// Whether moves would free a fair part of the log, in which waiting messages take `waiting_bytes`.
+    pub(crate) fn has_enough_other_data(&self, waiting_bytes: i64) -> bool {
+        let log = self.store.log();
+        let log_bytes = log.max_offset().get() - log.min_offset().get();
+        waiting_bytes < log_bytes - log_bytes / MIN_GAIN_DIVISOR
+    }
+
+    /// If only a slave wants to delete a file, a move frees nothing on this disk. Then at least half of the log after
+    /// the oldest waiting message must be other data.
+    pub(crate) fn is_move_worth_its_space(
+        &self,
+        waiting_bytes: i64,
+        oldest_log_offset: i64,
+    ) -> bool {
+        self.log.local_deletion_offset().is_some()
+            || waiting_bytes * 2 <= self.log.end() - oldest_log_offset
     }
 
     /// Which disk space the copy of the waiting message at this log offset may use. Any copy may exceed the disk usage

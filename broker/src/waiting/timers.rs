@@ -18,8 +18,6 @@ use super::schedule::{Schedule, Timer, TimerEntries};
 /// of the store's read buffers.
 const MAX_BATCH_SIZE: usize = 48;
 const MAX_BATCH_BYTES: i64 = 256 << 10;
-/// Moving timers is worthwhile only if more than 1/8 of the log is other data.
-const MIN_GAIN_DIVISOR: i64 = 8;
 
 /// The upper bounds of the histogram of how late timers are delivered.
 pub(crate) const LATENESS_BUCKETS_MS: [i64; 8] = [2, 5, 10, 50, 250, 1_000, 10_000, 60_000];
@@ -70,16 +68,10 @@ impl Waiting {
         // Move the timers that keep the oldest log file from being deleted. If the log consists mostly of waiting
         // timers, a move would copy much and free little, so it happens only after a failed delivery. The disk may then
         // be full, and only deleting the oldest file helps.
-        let log = self.store.log();
-        let log_bytes = log.max_offset().get() - log.min_offset().get();
-        if delivery.is_err() || schedule.bytes() < log_bytes - log_bytes / MIN_GAIN_DIVISOR {
+        if delivery.is_err() || self.has_enough_other_data(schedule.bytes()) {
             let mut to_move = self.oldest_timers(&queue)?;
-            // If only a slave wants to delete the file, the move frees nothing on this disk. So the rule is stricter:
-            // at least half of the log after the oldest timer must be other data.
-            let is_worth_moving = |oldest: &&Timer| {
-                self.log.local_deletion_offset().is_some()
-                    || schedule.bytes() * 2 <= self.log.end() - oldest.log_offset
-            };
+            let is_worth_moving =
+                |oldest: &&Timer| self.is_move_worth_its_space(schedule.bytes(), oldest.log_offset);
             if let Some(block) = to_move.first().filter(is_worth_moving).map(Timer::block) {
                 // If the delivery above has failed, some of these timers may be due. Deliver them instead of moving
                 // them. This attempt may succeed, because a batch with only timers of the oldest file may use the
@@ -104,6 +96,11 @@ impl Waiting {
         *self.timers.schedule.lock() = Schedule::default();
         self.timers.listings_by_time.clear();
         self.timers.listings_by_key.clear();
+    }
+
+    /// The bytes that the waiting timers take in the log.
+    pub(crate) fn timer_bytes(&self) -> i64 {
+        self.timers.schedule.lock().bytes()
     }
 
     pub(crate) fn waiting_timers(&self) -> i64 {

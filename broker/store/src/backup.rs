@@ -22,7 +22,7 @@ pub use crate::log_store::unfinished_restore::UNFINISHED_LOG;
 pub const RESTORED: &str = "restored";
 
 /// A marker file in a restored store. A broker that finds it stops following its cluster's catalog, because deletions
-/// recorded there would undo the restore.
+/// recorded there would undo the restore. Nor does it give up any of its log to a master.
 #[doc(hidden)]
 pub const LEAVE_CATALOG: &str = "leave-catalog";
 

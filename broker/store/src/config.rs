@@ -166,7 +166,7 @@ impl StoreConfig {
             disk_space_clean_forcibly_ratio: 85,
             disk_space_warning_level_ratio: 90,
             file_reserved_time_hours: 72,
-            clean_file_forcibly_enable: true,
+            clean_file_forcibly_enable: false,
             max_transfer_bytes_on_message_in_memory: 262_144,
             max_transfer_count_on_message_in_memory: 1024,
             max_transfer_bytes_on_message_in_disk: 262_144,

@@ -71,28 +71,17 @@ counters! {
         dispatch_nanos,
         /// Index: records read.
         indexed_records,
-    }
-}
-
-pub(crate) mod checks {
-    use std::sync::atomic::{AtomicU64, Ordering};
-
-    counters! {
-        /// Totals of the integrity checks since the store was opened. They are separate from `Counters`, because adding
-        /// fields to that public type would break programs that construct it.
-        CheckCounters {
-            /// Queue entries that disagreed with the log and were corrected.
-            corrected_entries,
-            /// Damaged consume queues that were rebuilt at startup. A wrong checksum of the queue list counts as one
-            /// queue.
-            rebuilt_queues,
-            /// Scrub: number of times a damaged key index was rebuilt.
-            index_rebuilds,
-            /// Scrub: bytes of the log checked.
-            scrubbed_bytes,
-            /// Scrub: completed passes over the log.
-            scrub_passes,
-        }
+        /// Queue entries that disagreed with the log and were corrected.
+        corrected_entries,
+        /// Damaged consume queues that were rebuilt at startup. A wrong checksum of the queue list counts as one
+        /// queue.
+        rebuilt_queues,
+        /// Scrub: number of times a damaged key index was rebuilt.
+        index_rebuilds,
+        /// Scrub: bytes of the log checked.
+        scrubbed_bytes,
+        /// Scrub: completed passes over the log.
+        scrub_passes,
     }
 }
 

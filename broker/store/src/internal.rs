@@ -3,7 +3,6 @@
 
 pub use crate::commit_log::resync::{first_intact_run, intact_len, next_intact_record};
 pub use crate::consume_queue::usage::QueueUsage;
-pub use crate::counters::checks::CheckCounters;
 pub use crate::damage::list::{DamageState, DamagedPart};
 pub use crate::heap::release_free_memory;
 pub use crate::io::simulated::{disk_after_kill, disk_with_file_limit, disk_without_threads};
@@ -47,11 +46,6 @@ pub fn last_reached_epoch(epochs: &[Epoch], end: PhysicalOffset) -> Option<&Epoc
     epochs::last_reached_epoch(epochs, end)
 }
 
-#[must_use]
-pub fn check_counters(store: &Store) -> &CheckCounters {
-    &store.log().check_counters
-}
-
 /// The errors that would keep the store from opening because of its small files, such as `epochs`. Log, queues and
 /// index are not checked.
 #[must_use]
@@ -72,13 +66,6 @@ pub fn time_out_flush_waiters(store: &Store) {
 /// Makes the store refuse producers with `refusal`, because the disk hangs. `None` admits them again.
 pub fn set_disk_hung(store: &Store, refusal: Option<Refusal>) {
     store.log_store().gate().set_disk_hung(refusal);
-}
-
-#[must_use]
-pub fn all_counters(store: &Store) -> Vec<(&'static str, u64)> {
-    let mut all = store.log_store().counters().snapshot();
-    all.extend(check_counters(store).snapshot());
-    all
 }
 
 /// Appends messages without waking the threads that wait for new records. The caller must then call

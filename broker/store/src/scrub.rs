@@ -88,7 +88,7 @@ impl ScrubPass {
             false => self.check_chains(store, bytes),
         };
         let finished_passes = u64::from(self.is_finished());
-        add(&store.log().check_counters.scrub_passes, finished_passes);
+        add(&store.log().counters.scrub_passes, finished_passes);
         checked
     }
 
@@ -115,7 +115,7 @@ impl ScrubPass {
             Ok(())
         })?;
         let checked_bytes = self.remaining.start.abs_diff(from);
-        add(&store.log().check_counters.scrubbed_bytes, checked_bytes);
+        add(&store.log().counters.scrubbed_bytes, checked_bytes);
         let resume_at = (!self.remaining.is_empty()).then_some(self.remaining.start);
         // If the position is not saved, a restart only repeats a part of the work.
         let _ = save_position(store, resume_at);

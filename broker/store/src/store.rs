@@ -525,10 +525,7 @@ fn finish_queue_recovery(queues: &ConsumeQueues, log_store: &LogStore) -> Result
         .last()
         .map_or(0, |range| range.to.get());
     let rebuilt_count = queues.finish_recovery(damage_end, log_store.log().max_offset().get())?;
-    add(
-        &log_store.log().check_counters.rebuilt_queues,
-        rebuilt_count,
-    );
+    add(&log_store.log().counters.rebuilt_queues, rebuilt_count);
     log_store.with_queue_offsets(|offsets| {
         queues
             .next_offsets(&mut |topic, queue_id, next| offsets.raise(topic, queue_id, next.get()));

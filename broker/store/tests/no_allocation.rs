@@ -1,12 +1,13 @@
 //! Appending allocates nothing, except for scratch memory that is kept. Reading allocates no more than a record can
-//! need, even if an entry is damaged.
+//! need, even if an entry is damaged, and the scrub no more than the index's entries need.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
+use minimq_store::internal::ScrubPass;
 use minimq_store::{Store, StoreConfig};
 
-use crate::support::store::{bodies, dispatched};
+use crate::support::store::{WAIT, bodies, dispatched};
 use crate::support::{message, open, real, small_config};
 
 /// Counts the allocations of the current thread and records the largest one.
@@ -92,5 +93,29 @@ fn an_entry_with_a_wrong_length_is_corrected_without_a_large_allocation() {
     let read = bodies(&store, "t", 0);
     assert!(LONGEST.get() <= 1 << 20, "{} bytes at once", LONGEST.get());
     assert!(read == expected, "{read:?}");
+    store.close().unwrap();
+}
+
+#[test]
+fn the_scrub_of_a_small_index_needs_little_memory() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = StoreConfig {
+        max_hash_slot_num: StoreConfig::new(folder.path()).max_hash_slot_num,
+        ..small_config(folder.path())
+    };
+    let store = Store::open(&config, |_| {}).unwrap();
+    store.append_blocking(&[message("t", 0, b"body", "KEYS\u{1}k")], &mut Vec::new());
+    dispatched(&store);
+    WAIT.until("the key is in the index", || {
+        store.query("t", "k", 1, 0, i64::MAX).unwrap().records.pop()
+    });
+    LONGEST.set(0);
+    let mut pass = ScrubPass::begin(&store);
+    while !pass.is_finished() {
+        pass.advance(&store, 1 << 20).unwrap();
+    }
+    assert!(LONGEST.get() <= 2 << 20, "{} bytes at once", LONGEST.get());
+    let rebuilds = &store.log_store().counters().index_rebuilds;
+    assert_eq!(rebuilds.load(std::sync::atomic::Ordering::Relaxed), 0);
     store.close().unwrap();
 }

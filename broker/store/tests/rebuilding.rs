@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use minimq_store::consume_queue::{ExtUnit, QueueEntry};
 use minimq_store::internal::{
-    ScrubPass, check_counters, disk_after_kill, disk_without_threads, do_background_work,
+    ScrubPass, disk_after_kill, disk_without_threads, do_background_work,
 };
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
 use minimq_store::{AppendResult, MessageFilter, Store, StoreConfig};
@@ -120,7 +120,7 @@ impl Scene {
 
     /// Finishes a pass, and returns how many faults it has found in queues and index.
     fn scrub(&self) -> u64 {
-        let counters = check_counters(&self.store);
+        let counters = self.store.log_store().counters();
         let faults =
             || counters.corrected_entries.load(Relaxed) + counters.index_rebuilds.load(Relaxed);
         do_background_work(&self.store, true).unwrap();
@@ -402,7 +402,12 @@ fn a_list_of_queues_counts_with_a_wrong_sum_and_without_one() {
         });
         assert_eq!(scene.store.queues().deleted_topics().len(), 1);
         assert_eq!(
-            check_counters(&scene.store).rebuilt_queues.load(Relaxed),
+            scene
+                .store
+                .log_store()
+                .counters()
+                .rebuilt_queues
+                .load(Relaxed),
             faults
         );
     }

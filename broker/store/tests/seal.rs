@@ -101,9 +101,9 @@ fn the_head_is_believed_only_if_the_body_explains_the_damage() {
         check(&bytes, VerifyBody::Crc),
         Verdict::Damaged {
             record: None,
-            damage,
+            damage: damage @ Damage::BrokenSeal,
             ..
-        } if damage.is_broken_seal() && damage.to_string().contains("its head, topic or properties")
+        } if damage.to_string().contains("its head, topic or properties")
     ));
     bytes[QUEUE_ID_AT + 3] ^= 1;
     bytes[body_at(0)] ^= 1;

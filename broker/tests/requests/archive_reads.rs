@@ -606,6 +606,9 @@ async fn an_archived_message_that_is_never_acknowledged_becomes_a_dead_letter() 
         scene.pass(2);
     }
     let scene = scene.restart_with(Condition::Working).await;
+    // The restarted broker does not know that each has failed alone.
+    assert_eq!(scene.receive(12).await, Vec::from_iter(38..50));
+    scene.pass(2);
     until_async("the end of all attempts", async || {
         assert_eq!(
             scene.broker.call(pop("G", "T", &[])).await.code,

@@ -1,7 +1,8 @@
 //! Batches as the Java client of 5.x and the C++ client send them.
 
 use minimq_protocol::batch::BatchRecord;
-use minimq_protocol::code::request;
+use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::BORN_TIMES_FIELD;
 use minimq_protocol::{Command, SerializeType};
 use minimq_remoting::{Client, ClientConfig};
 
@@ -87,5 +88,28 @@ async fn a_flag_of_1_marks_a_batch() {
             offset += 2;
         }
     }
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_batch_with_born_times_needs_one_for_each_message() {
+    let broker = Harness::start(&[]).await;
+    let born = |times| {
+        batch(request::SEND_BATCH_MESSAGE, ("m", "true"), &[]).with_ext(BORN_TIMES_FIELD, times)
+    };
+    for wrong in ["5", "5,6,7", "5,soon"] {
+        assert_eq!(
+            broker.call(born(wrong)).await.code,
+            response::MESSAGE_ILLEGAL,
+            "{wrong}"
+        );
+    }
+    assert_eq!(broker.call(born("5,3")).await.code, response::SUCCESS);
+    broker.broker.settle().await;
+    let messages = broker.messages("T", 0).await;
+    assert_eq!(
+        Vec::from_iter(messages.iter().map(|message| message.born_timestamp())),
+        [5, 3]
+    );
     broker.stop().await;
 }

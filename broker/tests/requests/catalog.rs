@@ -13,7 +13,7 @@ use minimq_archive::{Simulated, Storage};
 use minimq_common::temporary::TemporaryFolder;
 use minimq_namesrv::internal::LocalCatalogs;
 use minimq_protocol::Command;
-use minimq_protocol::body::{FullTopic, TopicRouteData};
+use minimq_protocol::body::{TopicConfig, TopicRouteData};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::TROUBLE;
 use minimq_protocol::internal::catalog::content::{Content, Edits};
@@ -342,9 +342,8 @@ async fn attribute(broker: &Harness, topic: &str, key: &str) -> Option<String> {
     let answer = broker
         .call(Command::request(request::GET_TOPIC_CONFIG).with_ext("topic", topic))
         .await;
-    FullTopic::from_json(&answer.body)
+    TopicConfig::from_json(&answer.body)
         .unwrap()
-        .extras
         .attributes?
         .remove(key)
 }

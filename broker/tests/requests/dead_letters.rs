@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use minimq_journal::FirstStored;
 use minimq_protocol::Command;
 use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::code::request;
@@ -9,9 +10,14 @@ use minimq_protocol::header::ranges_of;
 use minimq_testkit::wait::until_async;
 
 use super::replication::FILES;
-use super::support::{Harness, send_request};
+use super::support::{Harness, pull_request, records, send_request};
 
 const DEAD: &str = "%DLQ%G";
+const NO_RETENTION: [&str; 3] = [
+    FILES,
+    "fileReservedTime=0",
+    "deleteCommitLogFilesInterval=0",
+];
 
 async fn add_letters(broker: &Harness, count: usize) {
     broker.create_topic(DEAD, 1).await;
@@ -19,6 +25,38 @@ async fn add_letters(broker: &Harness, count: usize) {
         broker.send(DEAD, &[], &n.to_string()).await;
     }
     broker.broker.settle().await;
+}
+
+/// Writes more than two log files.
+async fn fill_log(broker: &Harness) {
+    broker.create_topic("T", 1).await;
+    for _ in 0..16 {
+        broker.send("T", &[], &"x".repeat(9000)).await;
+    }
+}
+
+async fn clean_until(broker: &Harness, is_done: impl Fn() -> bool) {
+    let store = &broker.broker.store;
+    until_async("the cleaner", async || {
+        store.log_store().flush().unwrap();
+        store.cleaner().clean_now();
+        tokio::task::block_in_place(|| store.cleaner().round());
+        is_done()
+    })
+    .await;
+}
+
+fn first_offset(broker: &Harness) -> i64 {
+    broker.broker.store.reader().min_offset(DEAD, 0).get()
+}
+
+/// Lets the broker move its letters until `open` are listed, but deletes none of the originals.
+async fn move_letters(broker: &Harness, open: &str) {
+    fill_log(broker).await;
+    let store = &broker.broker.store;
+    let second_file = store.log().next_file_start(store.log().min_offset());
+    clean_until(broker, || store.cleaner().wants_to_delete() > second_file).await;
+    until_async("the move", async || open_letters(broker).await == open).await;
 }
 
 /// The ranges of the offsets of the letters that are not handled.
@@ -108,23 +146,12 @@ async fn a_crash_that_loses_the_copies_leaves_their_letters_open() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expired_letters_do_not_count_and_do_not_hide_new_ones() {
-    let retention = "deleteCommitLogFilesInterval=0";
-    let broker = Harness::start(&[FILES, "fileReservedTime=0", retention]).await;
+    let broker = Harness::start(&NO_RETENTION).await;
     add_letters(&broker, 3).await;
-    assert_eq!(handle(&broker, "0..2", false).await, Ok(2));
-    broker.create_topic("T", 1).await;
-    for _ in 0..16 {
-        broker.send("T", &[], &"x".repeat(9000)).await;
-    }
-    let store = broker.broker.store.clone();
-    until_async("the letters to expire", async || {
-        store.log_store().flush().unwrap();
-        store.cleaner().clean_now();
-        tokio::task::block_in_place(|| store.cleaner().round());
-        open_letters(&broker).await.is_empty()
-    })
-    .await;
-    drop(store);
+    assert_eq!(handle(&broker, "0..3", false).await, Ok(3));
+    fill_log(&broker).await;
+    clean_until(&broker, || first_offset(&broker) == 3).await;
+    assert_eq!(open_letters(&broker).await, "");
     let broker = broker.restart_as(&["fileReservedTime=72"]).await;
     let clean = Command::request(request::CLEAN_EXPIRED_CONSUMEQUEUE);
     assert_eq!(broker.call(clean).await.code, 0);
@@ -132,6 +159,58 @@ async fn expired_letters_do_not_count_and_do_not_hide_new_ones() {
     assert_eq!(open_letters(&broker).await, "3..7");
     assert_eq!(handle(&broker, "6..7", false).await, Ok(1));
     assert_eq!(open_letters(&broker).await, "3..6");
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unhandled_letters_outlive_their_log_file_and_reach_each_reader_once() {
+    let broker = Harness::start(&NO_RETENTION).await;
+    add_letters(&broker, 3).await;
+    assert_eq!(handle(&broker, "1..2", false).await, Ok(1));
+    let originals = broker.messages(DEAD, 0).await;
+    let offsets = &broker.broker.offsets;
+    offsets.commit("Finished", DEAD, 0, 3);
+    broker
+        .register_consumer("Finished", DEAD, ("TAG", "*"), 1)
+        .await;
+    offsets.commit("Behind", DEAD, 0, 2);
+    move_letters(&broker, "3..5").await;
+    assert_eq!(offsets.get("Finished", DEAD, 0), Some(5));
+    assert_eq!(offsets.get("Behind", DEAD, 0), Some(2));
+    assert_eq!(handle(&broker, "0..3", true).await, Ok(0));
+    let read = async |group, offset| {
+        records(
+            &broker
+                .call(pull_request(group, DEAD, offset, ("TAG", "*")))
+                .await,
+        )
+    };
+    assert_eq!(read("Reader", 0).await.len(), 3);
+    assert_eq!(read("TOOLS_CONSUMER", 3).await.len(), 2);
+
+    clean_until(&broker, || first_offset(&broker) == 3).await;
+    move_letters(&broker, "5..7").await;
+    clean_until(&broker, || first_offset(&broker) == 5).await;
+    let copies = read("Late", 5).await;
+    assert_eq!(copies.len(), 2);
+    for (copy, original) in copies.iter().zip([&originals[0], &originals[2]]) {
+        assert_eq!(copy.body(), original.body());
+        assert_eq!(FirstStored::of(copy), FirstStored::of(original));
+    }
+    assert_eq!(handle(&broker, "5..7", true).await, Ok(2));
+    assert_eq!(offsets.groups_of(DEAD).len(), 2);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_crash_within_a_move_neither_loses_nor_doubles_a_letter() {
+    let broker = Harness::start(&NO_RETENTION).await;
+    add_letters(&broker, 3).await;
+    move_letters(&broker, "3..6").await;
+    let pull = pull_request("TOOLS_CONSUMER", DEAD, 4, ("TAG", "*"));
+    let second_copy = records(&broker.call(pull).await)[0].physical_offset();
+    let broker = broker.cut_at(second_copy, &[FILES]).await;
+    assert_eq!(open_letters(&broker).await, "1..4");
     broker.stop().await;
 }
 

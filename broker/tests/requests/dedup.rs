@@ -1,7 +1,8 @@
-//! Topics with `dedup.window`: a repeat is stored once, and nothing else is taken for one.
+//! Deduplication: a repeat is stored once, and nothing else is taken for one.
 
 mod commits;
 mod order;
+mod own_ids;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -433,9 +434,8 @@ async fn a_repeat_is_confirmed_only_when_the_slaves_have_the_first_copy() {
     slave.receive(end(&master)).await;
     slave.acknowledge().await;
     in_sync(&master, 1).await;
-    let hasty = send_request("T", &[("UNIQ_KEY", "B"), ("WAIT", "false")], "b");
-    assert_new(&master, &hasty).await;
-    for request in [keyed("B", "b"), batch("", &[("B", "b"), ("A", "a")])] {
+    let first = keyed("B", "b");
+    for request in [first, keyed("B", "b"), batch("", &[("B", "b"), ("A", "a")])] {
         assert_eq!(
             send(&master, &request).await.code,
             response::FLUSH_SLAVE_TIMEOUT

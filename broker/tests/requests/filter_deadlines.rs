@@ -231,13 +231,13 @@ async fn a_costly_selector_ends_a_read_at_the_first_message_that_it_has_not_seen
     const COUNT: i64 = 400;
     let broker = Harness::start(&["enablePropertyFilter=true"]).await;
     broker.create_topic("T", 1).await;
-    let number = format!("0.{}", "1".repeat(30_000));
+    let text = "1".repeat(30_000);
     for _ in 0..COUNT {
-        broker.send("T", &[("n", &number)], "body").await;
+        broker.send("T", &[("n", &text)], "body").await;
     }
     broker.broker.settle().await;
     // The selector grows until a pull runs out of time within the first eighth of the messages.
-    let mut selector = "n > 1.5".to_owned();
+    let mut selector = "n CONTAINS '1211111'".to_owned();
     loop {
         let pulled = broker.pull("T", 0, ("SQL92", &selector)).await;
         assert_eq!(pulled.code, response::PULL_RETRY_IMMEDIATELY);
@@ -251,6 +251,7 @@ async fn a_costly_selector_ends_a_read_at_the_first_message_that_it_has_not_seen
         .call(pop("G", "T", &[("expType", "SQL92"), ("exp", &selector)]))
         .await;
     assert_eq!(received.code, POLLING_TIMEOUT);
+    assert_eq!(RefusalKind::of(&received), Some(RefusalKind::Searching));
     assert!(broker.broker.offsets.get("G", "T", 0) > Some(0));
     broker.stop().await;
 }

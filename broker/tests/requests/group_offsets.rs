@@ -159,6 +159,19 @@ async fn the_first_pull_stores_the_start_of_all_queues_and_later_ones_start_at_t
     assert_eq!(offsets(&broker).await, [3, 3, 3, 0]);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_end_of_an_empty_queue_is_no_start_at_the_end_for_a_group_that_wants_the_beginning() {
+    let broker = with_old_topic(Harness::start(&[]).await).await;
+    done(&broker, purge("T")).await;
+    let sent = broker.connect().await.send(&Send::new("T", 1, b"x")).await;
+    broker
+        .until_readable("T", 1, number(&sent, "queueOffset") + 1)
+        .await;
+    let _member = member(&broker).await;
+    start(&broker, lookup_of_end()).await;
+    assert_eq!(offsets(&broker).await, [3, 3, 3]);
+}
+
 /// The Go client commits -1 for a queue in which it has found no offset, and has not finished a pull yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_of_no_offset_neither_starts_a_group_nor_moves_it_back() {
@@ -230,7 +243,7 @@ async fn a_consumer_that_only_looks_at_the_end_does_not_start_there() {
 async fn an_empty_queue_of_an_old_topic_does_not_make_a_group_read_the_others_from_the_beginning() {
     let broker = with_old_topic(Harness::start(&[]).await).await;
     broker.create_topic("T", QUEUES + 1).await;
-    let mut wire = member(&broker).await;
+    let mut wire = broker.connect().await;
     assert_eq!(query(&mut wire, QUEUES).await, None);
     wire.call(&queue_request(request::GET_MAX_OFFSET, QUEUES))
         .await;

@@ -115,7 +115,7 @@ async fn a_new_slave_needs_only_the_log_and_has_every_change_as_master() {
     let refused = slave.call(lock("second")).await;
     assert_eq!(RefusalKind::of(&refused), Some(RefusalKind::NotMaster));
     let tables = |broker: &Harness| {
-        let mut topics = broker.broker.topics.to_wrapper().topic_config_table;
+        let mut topics = broker.broker.topics.to_body().topic_config_table;
         topics.retain(|name, _| ["T", "Gone", "Anew", "Emptied"].contains(&name.as_str()));
         let filter = broker
             .broker
@@ -124,7 +124,7 @@ async fn a_new_slave_needs_only_the_log_and_has_every_change_as_master() {
             .map(|filter| filter.expression);
         (
             topics,
-            broker.broker.groups.to_wrapper(),
+            broker.broker.groups.to_body(),
             broker.broker.offsets.to_wrapper(),
             filter,
         )

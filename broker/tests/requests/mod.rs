@@ -32,6 +32,7 @@ mod lost_messages;
 mod low_watermarks;
 mod malformed;
 mod message_types;
+mod mixed_filters;
 mod new_sets;
 mod old_message_pulls;
 mod persistence;

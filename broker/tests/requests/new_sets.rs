@@ -7,6 +7,7 @@ use minimq_common::clock::Clock;
 use minimq_protocol::Command;
 use minimq_protocol::body::ConsumeStats;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::internal::{FROM_BEGINNING_FIELD, STRICT_END_FIELD};
 use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
 use minimq_test_servers::LocalCluster;
 use minimq_testkit::ports::unused_address;
@@ -137,6 +138,49 @@ async fn a_restarted_master_adopts_a_group_that_has_consumed_since_its_first_mes
     let new = new.restart_as(&[&sets.joined]).await;
     until_adopted(&new).await;
     assert_eq!(new.broker.offsets.get("Another", "T", 0), Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_at_either_end_of_a_young_topic_is_stored_at_the_other_set_too() {
+    let cluster = LocalCluster::start(1);
+    let joined = format!("namesrvAddr={}", cluster.name_servers()[0]);
+    let first = Harness::start(&[&joined]).await;
+    let second = Harness::start(&[&joined, "brokerName=b1"]).await;
+    for set in [&first, &second] {
+        set.create_topic("T", 1).await;
+        send(set, 2).await;
+    }
+    let sent_ms = Clock::system().now_ms();
+    until_async("a later time", async || Clock::system().now_ms() > sent_ms).await;
+    let strict_query = || query_offset("G", "T").with_ext(STRICT_END_FIELD, "true");
+    for set in [&first, &second] {
+        until_async("the group may choose its start", async || {
+            set.call(strict_query()).await.code == response::QUERY_NOT_FOUND
+        })
+        .await;
+    }
+    let for_stock_client = first.call(query_offset("G", "T")).await;
+    assert_eq!(for_stock_client.ext.get("offset"), Some("0"));
+
+    let receive = pop("G", "T", &[FROM_THE_END, (STRICT_END_FIELD, "true")]);
+    assert_eq!(records(&second.call(receive).await).len(), 0);
+    until_async("the start at the other set", async || {
+        first.broker.offsets.get("G", "T", 0) == Some(2)
+    })
+    .await;
+
+    done(
+        &second,
+        query_offset("Pulling", "T").with_ext(FROM_BEGINNING_FIELD, "true"),
+    )
+    .await;
+    done(&second, pop("Popping", "T", &[("initMode", "0")])).await;
+    for group in ["Pulling", "Popping"] {
+        until_async("the beginning at the other set", async || {
+            first.broker.offsets.get(group, "T", 0) == Some(0)
+        })
+        .await;
+    }
 }
 
 /// Waits until the group may choose its own start.

@@ -1,6 +1,7 @@
 //! Receiving and acknowledging single messages, on a clock that the test moves.
 
 mod dead_letters;
+mod poison;
 mod priorities;
 mod proxies;
 mod pulled_retries;
@@ -10,7 +11,8 @@ use minimq_protocol::Command;
 use minimq_protocol::body::{BatchAck, BatchAckRequest, ConsumeProgress, ReceivedQueues};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
-    POLLING_FULL, POLLING_TIMEOUT, PopMessageResponse, ReceiptHandle, STALE,
+    ANNOUNCES_TRIALS, BEGIN_TRIAL, MoveQueueOffsetRequest, POLLING_FULL, POLLING_TIMEOUT,
+    PopMessageResponse, ReceiptHandle, STALE,
 };
 use minimq_protocol::internal::QUEUE_ENDS_FIELD;
 use minimq_protocol::message::MessageView;
@@ -386,6 +388,11 @@ async fn stale_foreign_and_damaged_handles_get_a_clear_answer_and_change_nothing
             "maxMsgNums",
         ),
         (
+            pop("G", "T", &[("fetchAhead", "257")]),
+            response::INVALID_PARAMETER,
+            "fetchAhead",
+        ),
+        (
             pop("G", "T", &[("queueId", "1")]),
             response::INVALID_PARAMETER,
             "1 queues",
@@ -490,8 +497,10 @@ async fn retries_follow_the_policy_and_the_last_attempt_makes_a_dead_letter() {
     for (ms, wanted) in [(1, "b0"), (1002, "b1")] {
         assert_eq!(texts(&scene.at(ms, &[]).await), [wanted]);
     }
+    // The last attempt after two silent ones is a trial, and so has an answer of its own.
     let second = scene.at(2003, &[]).await;
-    assert_eq!(texts(&second), ["a1", "b2"]);
+    assert_eq!(texts(&second), ["a1"]);
+    assert_eq!(texts(&scene.at(2003, &[]).await), ["b2"]);
     // The second retry waits three times as long as the first: 6 s.
     scene.done(fail(&second[0])).await;
     assert_eq!(texts(&scene.at(8003, &[]).await), NONE);
@@ -522,6 +531,57 @@ async fn retries_follow_the_policy_and_the_last_attempt_makes_a_dead_letter() {
         ),
         (2, vec![], Some(2))
     );
+    scene.broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retry_ends_the_receipt_also_after_a_restart() {
+    let mut scene = Scene::with(&[], &["a"]).await;
+    let first = scene.at(0, &[]).await.remove(0);
+    let retry = |ms| first.change(ms).with_ext("outcome", "retry");
+    scene.done(retry(5000)).await;
+    for _ in 0..2 {
+        for late in [first.change(1), retry(1), first.reject()] {
+            assert_eq!(scene.broker.call(late).await.code, response::NO_MESSAGE);
+        }
+        assert!(scene.broker.call(first.ack()).await.ext.contains(STALE));
+        scene.broker = scene.broker.restart().await;
+    }
+    assert_eq!(texts(&scene.at(5000, &[]).await), NONE);
+    assert_eq!(texts(&scene.at(5001, &[]).await), ["a1"]);
+    scene.broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_skipped_message_keeps_its_attempts_and_a_reader_of_its_letter_starts_afresh() {
+    let scene = Scene::with(&[], &["a"]).await;
+    for round in 0..3 {
+        scene.at(round * 1001, &[]).await;
+    }
+    let skip = MoveQueueOffsetRequest {
+        group: "G",
+        topic: "T",
+        queue_id: 0,
+        from: 0,
+        to: 1,
+        dead_letter: true,
+    };
+    scene
+        .done(Command::request_with(request::MOVE_QUEUE_OFFSET, &skip))
+        .await;
+    let letter = scene.dead_letters().await.remove(0);
+    assert_eq!(letter.reconsume_times(), 3);
+
+    for wanted in ["a0", "a1"] {
+        let request = pop("Repair", "%DLQ%G", &[("maxReconsumeTimes", "1")]);
+        assert_eq!(texts(&got(&scene.broker.call(request).await)), [wanted]);
+        scene.time.manual.step_ms(1001);
+    }
+    // A group that pulls gets its retry too.
+    let mut failure = send_back(letter.physical_offset()).with_ext("maxReconsumeTimes", "1");
+    failure.ext.set("group", "Puller");
+    scene.done(failure).await;
+    assert!(!scene.broker.broker.topics.contains("%DLQ%Puller"));
     scene.broker.stop().await;
 }
 
@@ -804,4 +864,11 @@ async fn the_queues_of_a_backlog_are_served_in_turn_whatever_is_refused_between(
         done(&broker, delivery.ack()).await;
     }
     broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_that_fetches_ahead_gets_more_than_32_messages_at_once() {
+    let scene = Scene::with(&[], &["a"; 50]).await;
+    assert_eq!(scene.at(0, &[("fetchAhead", "40")]).await.len(), 40);
+    scene.broker.stop().await;
 }

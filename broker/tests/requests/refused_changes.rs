@@ -149,8 +149,8 @@ async fn a_list_that_would_be_over_a_limit_sets_none_of_its_items() {
     let broker = Harness::start(&[]).await;
     let tables = || {
         (
-            broker.broker.topics.to_wrapper(),
-            broker.broker.groups.to_wrapper(),
+            broker.broker.topics.to_body(),
+            broker.broker.groups.to_body(),
         )
     };
     let (topics, groups) = (broker.broker.topics.len(), broker.broker.groups.len());

@@ -404,7 +404,7 @@ async fn topics_that_do_not_fit_a_frame_are_registered_compressed() {
     let server = NameServer::default();
     let handle = server.start();
     let broker = Harness::start(&[&format!("namesrvAddr={}", handle.local_addr())]).await;
-    let mut table = broker.broker.topics.to_wrapper();
+    let mut table = broker.broker.topics.to_body();
     let topics = (0..50_000).map(|number| format!("{number:0127}"));
     let topics = topics.map(|name| (name.clone(), TopicConfig::new(name)));
     table.topic_config_table.extend(topics);

@@ -145,8 +145,8 @@ async fn a_slave_copies_log_and_tables_and_serves_them() {
     has_all(&slave, &master).await;
     let copied = async || {
         let (broker, original) = (&slave.broker, &master.broker);
-        broker.topics.to_wrapper() == original.topics.to_wrapper()
-            && broker.groups.to_wrapper() == original.groups.to_wrapper()
+        broker.topics.to_body() == original.topics.to_body()
+            && broker.groups.to_body() == original.groups.to_body()
             && broker.offsets.get("G", "T", 0) == Some(7)
     };
     until_async("the tables", copied).await;

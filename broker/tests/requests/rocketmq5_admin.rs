@@ -423,13 +423,14 @@ async fn tables_without_the_new_settings_are_written_as_rocketmq_4_writes_them()
     )
     .await;
     let (topics, groups) = (
-        broker.broker.topics.to_wrapper(),
-        broker.broker.groups.to_wrapper(),
+        broker.broker.topics.to_body(),
+        broker.broker.groups.to_body(),
     );
     for (code, body) in [
         (request::GET_ALL_TOPIC_CONFIG, topics.to_wire()),
         (request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, groups.to_wire()),
     ] {
+        assert!(!String::from_utf8_lossy(&body).contains("attributes"));
         assert_eq!(broker.call(Command::request(code)).await.body, body);
     }
     let broker = broker.restart_after(|config| {

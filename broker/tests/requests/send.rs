@@ -216,9 +216,8 @@ async fn a_synchronous_master_without_slaves_answers_that_no_slave_is_available(
     // If the broker waited for a slave, the send would get no answer.
     let broker = Harness::start(&["brokerRole=SYNC_MASTER", "slaveTimeout=3600000"]).await;
     let mut wire = broker.connect().await;
-    ok(&wire
-        .send(&Send::new("T", 0, b"warm").with("WAIT\u{1}false"))
-        .await);
+    let hasty = Send::new("T", 0, b"first").with("WAIT\u{1}false");
+    has_code(&wire.send(&hasty).await, response::SLAVE_NOT_AVAILABLE);
     let answer = wire.send(&Send::new("T", 0, b"m")).await;
     has_code(&answer, response::SLAVE_NOT_AVAILABLE);
     assert_eq!(number(&answer, "queueOffset"), 1);

@@ -232,6 +232,8 @@ async fn a_synchronous_master_answers_when_the_fastest_slave_has_the_message() {
         })
         .await;
         assert_eq!(call("it says nothing").await, response::FLUSH_SLAVE_TIMEOUT);
+        let hasty = send_request("T", &[("WAIT", "false")], "x");
+        assert_eq!(master.call(hasty).await.code, response::FLUSH_SLAVE_TIMEOUT);
         // A slave that acknowledges data which it was not sent is disconnected.
         slow.acknowledge(1 << 40).await;
         while slow.block().await.is_some() {}
@@ -260,11 +262,7 @@ async fn a_synchronous_master_answers_when_the_fastest_slave_has_the_message() {
         for _ in 0..20 {
             assert_eq!(call("one has it").await, response::SUCCESS);
         }
-        // Sends that do not ask for a slave's copy are answered at once.
-        let unhurried = send_request("T", &[("WAIT", "false")], "x");
-        assert_eq!(master.call(unhurried).await.code, response::SUCCESS);
         let end = master.broker.store.log().max_offset().get();
-        // The slave gets the last messages before the broker stops.
         master.stop().await;
         assert_eq!(copies.await.unwrap(), end);
     }

@@ -66,7 +66,7 @@ async fn unknown_is_neither_true_nor_false() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_property_is_read_as_the_type_of_the_literal_it_is_compared_with() {
+async fn numbers_are_compared_by_their_value() {
     let broker = with_message(&[
         ("a", "5"),
         ("c", "3000000000"),
@@ -75,6 +75,9 @@ async fn a_property_is_read_as_the_type_of_the_literal_it_is_compared_with() {
         ("n2", "9"),
         ("dbl", "1e3"),
         ("sp", " 5"),
+        ("d2", "5.50"),
+        ("id", "9007199254740993"),
+        ("word", "many"),
     ])
     .await;
     assert_matching(
@@ -92,10 +95,33 @@ async fn a_property_is_read_as_the_type_of_the_literal_it_is_compared_with() {
             "dbl=1000.0",
             "a=+5",
             "5=a",
+            "c>5",
+            "d>5",
+            "d<>5",
+            "d BETWEEN 0.0 AND 6",
+            "d IN (-1, 'x', 5.50)",
+            "d NOT IN (5, '5.50')",
+            "d=d2",
+            "-d<0",
+            "dbl=1000",
+            "sp=5",
+            "id>9007199254740992.0",
+            "id<9223372036854775808",
+            "word>5 OR a=5",
         ],
     )
     .await;
-    assert_not_matching(&broker, &["c>5", "d>5", "dbl=1000", "sp=5"]).await;
+    assert_not_matching(
+        &broker,
+        &[
+            "d<=5",
+            "d='5.50'",
+            "id=9007199254740992",
+            "word<>5",
+            "word NOT IN (5)",
+        ],
+    )
+    .await;
     broker.stop().await;
 }
 
@@ -129,7 +155,7 @@ async fn strings_names_and_comments_follow_java() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_error_counts_as_no_match_and_the_queue_continues() {
+async fn an_unreadable_number_is_unknown_and_the_queue_continues() {
     let broker = with_message(&[("b", "abc"), ("a", "5")]).await;
     broker.send("T", &[("b", "6")], "second").await;
     assert_first_is_skipped(&broker, &["b > 5 OR a = 7", "NOT (b > 7)", "a > b"]).await;
@@ -193,28 +219,6 @@ async fn assert_refused_everywhere(broker: &Harness, expressions: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn literals_have_limits() {
-    let broker = with_message(&[("a", "5")]).await;
-    for good in [
-        "a > 9223372036854775807",
-        "a >= -9223372036854775807",
-        "a > .5",
-        "a > 1e0",
-        "a > 0",
-    ] {
-        assert_eq!(check(&broker, good).await.code, 0, "{good}");
-    }
-    let bad = [
-        "a < 9223372036854775808",
-        "n = -9223372036854775808",
-        "a > 0.0",
-        "z = 0.0",
-    ];
-    assert_refused_everywhere(&broker, &bad).await;
-    broker.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_expressions_are_refused_everywhere() {
     let broker = with_message(&[("a", "5")]).await;
     let bad = [
@@ -224,7 +228,8 @@ async fn invalid_expressions_are_refused_everywhere() {
         "a != 5",
         "b = \"abc\"",
         "a > '4'",
-        "a IN (5)",
+        "a IN (b)",
+        "a > 1e9999999999",
         "b IN ()",
         "a = NULL",
         "a BETWEEN 5 AND 1",

@@ -456,7 +456,7 @@ async fn a_full_disk_is_cleaned_around_timers_and_delays_none() {
             FILES,
             RETENTION[2],
             "diskSpaceWarningLevelRatio=90",
-            "diskSpaceCleanForciblyRatio=85",
+            "cleanFileForciblyEnable=true",
             "maxHashSlotNum=1000000",
         ])
         .await;

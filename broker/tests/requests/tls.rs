@@ -12,6 +12,7 @@ fn client(tls: bool) -> Client {
     let config = ClientConfig {
         tls: ClientTls {
             enable: tls,
+            auth_server: false,
             ..Default::default()
         },
         backoff_min: Duration::ZERO,

@@ -475,7 +475,7 @@ async fn checks_that_reach_nobody_count_only_from_a_certain_age() {
     // Each round requeues the half message, so more rounds than `transactionCheckMax` have passed then.
     arrived(&broker, name::TRANS_HALF_TOPIC, 5).await;
     assert_eq!(max(&broker, name::TRANS_CHECK_MAX_TIME_TOPIC), 0);
-    let figure = "unaskedTransactions.TXG";
+    let figure = "unaskedTransactions.TX@TXG";
     assert_eq!(broker.figures().await[figure], "1");
 
     let broker = broker
@@ -486,6 +486,43 @@ async fn checks_that_reach_nobody_count_only_from_a_certain_age() {
         !broker.figures().await.contains_key(figure)
     })
     .await;
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_limit_an_undecided_transaction_stays_and_is_reported() {
+    let time = super::timers::Time::new();
+    let settings = [
+        "transactionCheckInterval=100",
+        "transactionTimeOut=0",
+        "transactionWaitForProducerMillis=0",
+    ];
+    let broker = time.broker(&settings).await;
+    broker.create_topic(TX, 1).await;
+    broker.register_producer(GROUP, "producer-1").await;
+    let sent = half(&broker, &[]).await;
+    let reported = async |broker: &Harness, figure: &str| {
+        until_async(figure, async || {
+            time.manual.advance(std::time::Duration::from_millis(1));
+            assert_eq!(max(broker, name::TRANS_CHECK_MAX_TIME_TOPIC), 0);
+            broker.figures().await.contains_key(figure)
+        })
+        .await;
+    };
+    reported(&broker, "undecidedTransactions.TX@TXG").await;
+
+    // The producer is gone for longer than any message is kept.
+    let broker = broker.restart().await;
+    time.manual.set_ms(time.start + 730 * super::timers::DAY);
+    reported(&broker, "unaskedTransactions.TX@TXG").await;
+    assert_eq!(
+        broker
+            .call(end(&sent, GROUP, TRANSACTION_COMMIT))
+            .await
+            .code,
+        0
+    );
+    assert_eq!(arrived(&broker, TX, 0).await.body(), b"half body");
     broker.stop().await;
 }
 

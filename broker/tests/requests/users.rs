@@ -8,9 +8,8 @@ use minimq_protocol::header::REVEAL_PASSWORDS;
 
 use super::support::{Harness, send_request, signed};
 
-pub(crate) const KEYS: [&str; 3] = [
+pub(crate) const KEYS: [&str; 2] = [
     "authenticationEnabled=true",
-    "authorizationEnabled=true",
     r#"initAuthenticationUser={"username":"root","password":"root-secret"}"#,
 ];
 
@@ -298,7 +297,7 @@ async fn accounts_work_beside_users_and_become_users_once() {
     let folder = TemporaryFolder::new().unwrap();
     std::fs::create_dir(folder.path().join("conf")).unwrap();
     std::fs::write(folder.path().join("conf/plain_acl.yml"), accounts).unwrap();
-    let broker = Harness::start_in(folder, &[KEYS[0], KEYS[1], "aclEnable=true"]).await;
+    let broker = Harness::start_in(folder, &[KEYS[0], "aclEnable=true"]).await;
     let delete = || user(AUTH_DELETE_USER, "producer", "");
     expect(&broker, "producer", send(), 0).await;
     expect(&broker, "producer", new_user("app"), SYSTEM_ERROR).await;

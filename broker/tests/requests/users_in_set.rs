@@ -492,6 +492,7 @@ impl Service for Elects {
                 ha_server_addr: Some(report.ha_server_addr.into()),
                 in_sync: "0".into(),
                 version: 1,
+                member_count: None,
                 step_down: false,
                 time: None,
             });

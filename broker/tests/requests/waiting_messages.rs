@@ -263,6 +263,7 @@ async fn a_disk_without_any_room_comes_free_around_a_file_of_waiting_messages() 
         // The simulated disk has no sparse files, and a queue file of the usual size would never fit.
         "mappedFileSizeConsumeQueue=4000",
         "diskSpaceWarningLevelRatio=100",
+        "cleanFileForciblyEnable=true",
         "diskSpaceCleanForciblyRatio=50",
     ];
     let broker = time
@@ -322,13 +323,7 @@ async fn a_master_moves_what_waits_when_only_its_slave_wants_to_delete() {
     ]
     .concat();
     let master = time
-        .broker(
-            &[
-                &shared[..],
-                &["fileReservedTime=2400", "cleanFileForciblyEnable=false"],
-            ]
-            .concat(),
-        )
+        .broker(&[&shared[..], &["fileReservedTime=2400"]].concat())
         .await;
     let slave = time.broker(&[&shared[..], &SLAVE[..]].concat()).await;
     master.create_topic(TX, 1).await;

@@ -19,7 +19,7 @@ mod updates;
 mod users;
 
 pub use local::LocalCatalogs;
-pub(crate) use order::OrderChange;
+pub(crate) use order::{OrderChange, queues_of_order};
 pub(crate) use server::{
     CatalogServer, CommandLog, REQUEST_CODES, is_change, with_catalog_clusters,
 };

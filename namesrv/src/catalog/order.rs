@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use minimq_protocol::body::QueueData;
+use minimq_protocol::internal::READ_WRITE;
 use minimq_protocol::internal::catalog::entries::{SetState, TopicEntry};
 use minimq_protocol::internal::catalog::map::Proposal;
 use minimq_protocol::internal::catalog::setting::{Kind, Setting};
@@ -47,6 +48,18 @@ fn parse(order: &str) -> Result<Vec<Part<'_>>, OrderError> {
         part.ok_or_else(|| OrderError::Malformed(text.to_owned()))
     });
     parts.collect()
+}
+
+/// The queues that an order configuration names. A malformed one names none.
+pub(crate) fn queues_of_order(order: &str) -> Vec<QueueData> {
+    let parts = parse(order).unwrap_or_default().into_iter();
+    Vec::from_iter(parts.map(|part| QueueData {
+        broker_name: part.set.to_owned(),
+        perm: READ_WRITE,
+        read_queue_nums: part.queues.into(),
+        topic_sys_flag: 0,
+        write_queue_nums: part.queues.into(),
+    }))
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -98,14 +111,9 @@ impl Catalogs {
             })
     }
 
-    /// The queues of an ordered topic at its active sets, including sets that are down.
-    pub(crate) fn ordered_queues(&self, topic: &str) -> Vec<QueueData> {
-        let Some(CatalogTopic { catalog, entry, .. }) = self
-            .find_topic(topic)
-            .filter(|listed| listed.entry.order.is_some())
-        else {
-            return Vec::new();
-        };
+    /// The queues of a topic at its active sets, including sets that are down. `None` if no catalog has the topic.
+    pub(crate) fn active_queues(&self, topic: &str) -> Option<Vec<QueueData>> {
+        let CatalogTopic { catalog, entry, .. } = self.find_topic(topic)?;
         let active = entry
             .sets
             .iter()
@@ -117,7 +125,7 @@ impl Catalogs {
             topic_sys_flag: entry.sys_flag,
             write_queue_nums: placement.write,
         });
-        queues.collect()
+        Some(queues.collect())
     }
 
     /// The value to store when a tool asks to replace `old` with `requested`. RocketMQ's `updateTopic -c -o true` lists

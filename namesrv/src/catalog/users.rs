@@ -1,4 +1,4 @@
-//! Extracts the user accounts from the catalogs, because a name server accepts a cluster's administrators as its own.
+//! Extracts the user accounts from the catalogs, because a name server accepts a cluster's users as its own.
 
 use std::ops::Bound;
 

@@ -68,6 +68,7 @@ fn roles_answer(set: &BrokerSet, step_down: bool) -> ReportMemberResponse<'_> {
         ha_server_addr: master.map(|master| Cow::Borrowed(master.ha_addr.as_str())),
         in_sync: in_sync.join(",").into(),
         version: set.version,
+        member_count: Some(set.members.len() as i64),
         step_down,
         time: Some(Clock::system().now_ms()),
     }

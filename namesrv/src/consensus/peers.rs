@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use minimq_protocol::internal::address_list;
+
 /// Maximum number of peers. More would only slow down consensus.
 pub const MAX_PEERS: usize = 9;
 
@@ -58,11 +60,7 @@ impl Peers {
     /// Returns a description of valid input, which the caller prints after the word "expected".
     pub fn parse(list: &str) -> Result<Self, String> {
         let mut peers = BTreeMap::new();
-        for part in list
-            .split(';')
-            .map(str::trim)
-            .filter(|part| !part.is_empty())
-        {
+        for part in address_list(list) {
             let peer = part.split_once('-').and_then(|(id, addr)| {
                 let addr = minimq_common::names::parse_list(addr).ok()?.pop()?;
                 Some((ServerId::parse(id)?, addr))

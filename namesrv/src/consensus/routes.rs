@@ -36,6 +36,15 @@ impl Consensus {
         })
     }
 
+    /// Whether a broker has ever taken part in elections or had a catalog, as far as that can be known yet.
+    pub(crate) fn may_know_sets(&self) -> bool {
+        if self.raft.get().is_none() {
+            return self.log.read(|content| content.last().is_some());
+        }
+        self.state_machine.read(|sets| sets.iter().next().is_some())
+            || !self.clusters_with_catalog().is_empty()
+    }
+
     pub(crate) fn has_sets_in_doubt(&self) -> bool {
         !self.sets_with_uncertain_master.load().is_empty()
     }

@@ -1,6 +1,7 @@
 //! The name server's access control. With `aclEnable`, the request code decides who is served:
 //!
 //! * `PUBLIC_CODES`: anybody.
+//! * `READING_CODES`: any account. A list of topics has only those that the account may use or list.
 //! * `MUTATING_CODES`: admin accounts. The `BROKER_CODES` among them are also open to the accounts in
 //!   `brokerAccessKeys`.
 //! * Requests that read or change a catalog: admin accounts. These go through `check_catalog_access` instead of
@@ -12,7 +13,9 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{AuditedChange, CatalogUsers, ViaGateway, audit_change_via};
+use minimq_common::acl::internal::{
+    AccessLevel, AuditedChange, CatalogUsers, Rights, ViaGateway, audit_change_via,
+};
 use minimq_common::acl::{AccessControl, AclError, AclSettings, Need, Request};
 use minimq_protocol::Command;
 use minimq_protocol::acl_signature::{ACCESS_KEY, SIGNATURE, SigningKey};
@@ -25,10 +28,17 @@ use super::{Refusal, State, kv};
 use crate::catalog::{self, CommandLog};
 use crate::config::NamesrvConfig;
 
-/// Requests that need no account: those that only read, and `REPORT_PROXY`, because proxies have no account.
+/// Requests that need no account: those that find a server, and `REPORT_PROXY`. Proxies have no account.
 const PUBLIC_CODES: &[i32] = &[
     request::GET_ROUTEINFO_BY_TOPIC,
     request::GET_BROKER_CLUSTER_INFO,
+    request::CONTROLLER_GET_METADATA_INFO,
+    request::GET_TOPOLOGY,
+    request::REPORT_PROXY,
+];
+
+/// Requests for listings and settings.
+const READING_CODES: &[i32] = &[
     request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER,
     request::GET_TOPICS_BY_CLUSTER,
     request::GET_SYSTEM_TOPIC_LIST_FROM_NS,
@@ -38,11 +48,8 @@ const PUBLIC_CODES: &[i32] = &[
     request::GET_KV_CONFIG,
     request::GET_KVLIST_BY_NAMESPACE,
     request::GET_NAMESRV_CONFIG,
-    request::CONTROLLER_GET_METADATA_INFO,
     request::CONTROLLER_GET_SYNC_STATE_DATA,
     request::GET_PROXIES,
-    request::GET_TOPOLOGY,
-    request::REPORT_PROXY,
     kv::GET_KV_CONFIG_BY_VALUE,
 ];
 
@@ -76,6 +83,9 @@ const BROKER_CODES: [i32; 4] = [
 const GATEWAY_REFUSAL_REMARK: &str = "this name server has no access control, and its brokers may have, so the request \
     does not pass the proxy's port: set aclEnable at the name servers, or use their inner addresses";
 
+const UNKNOWN_READER_REMARK: &str = "a name server shows listings and settings only to the users of its catalogs and the \
+    accounts of its aclFile";
+
 pub(crate) fn settings(config: &NamesrvConfig) -> AclSettings {
     let grants = config
         .broker_accounts()
@@ -89,14 +99,11 @@ pub(crate) fn settings(config: &NamesrvConfig) -> AclSettings {
     }
 }
 
-/// Makes the catalogs' users of type `Super` admin accounts of this name server, so that an operator has one password
-/// for brokers and name servers.
-pub(crate) async fn follow_administrators(state: Arc<State>) {
-    // With `has_broker_users`, this name server already gets these users from the user file of the broker in its
-    // process.
-    let (Some(access), Some(consensus), false) =
-        (&state.access, &state.consensus, state.has_broker_users)
-    else {
+/// Makes the catalogs' users accounts of this name server, so that each has one password for brokers and name servers.
+/// With `has_broker_users`, they count only while that broker has no users, as after the loss of its store. It gets them
+/// from a master, whose election may need an administrator.
+pub(crate) async fn follow_catalog_users(state: Arc<State>) {
+    let (Some(access), Some(consensus)) = (&state.access, &state.consensus) else {
         return;
     };
     // A catalog user must not override the account with which name servers sign their requests to each other. Otherwise
@@ -108,7 +115,7 @@ pub(crate) async fn follow_administrators(state: Arc<State>) {
         let revisions = catalogs.borrow_and_update().user_revisions();
         if revisions != applied_revisions {
             let users = catalogs.borrow().users();
-            access.set_fixed_users(CatalogUsers::administrators(&users, own_account.as_deref()));
+            access.set_catalog_users(CatalogUsers::merged(&users, own_account.as_deref()));
             applied_revisions = revisions;
         }
         if catalogs.changed().await.is_err() {
@@ -117,7 +124,47 @@ pub(crate) async fn follow_administrators(state: Arc<State>) {
     }
 }
 
+/// Whether a listing may name this topic.
+pub(super) fn is_listed_for(rights: &Rights, topic: &str) -> bool {
+    rights.may_list([AccessLevel::List.on_topic(topic)])
+        || rights.allows([AccessLevel::Send.on_topic(topic)])
+}
+
 impl State {
+    /// Reloads the user file if it has changed, so that the broker's creation or deletion of a user takes effect at once.
+    fn reload_broker_users(&self, access: &AccessControl) {
+        if self.has_broker_users {
+            access.poll();
+        }
+    }
+
+    fn identify_reader(
+        &self,
+        access: &Arc<AccessControl>,
+        request: &Command,
+        connection: &Connection,
+    ) -> Result<Rights, Refusal> {
+        if self.is_signed_by_embedded_server(request) {
+            return Ok(Rights::UNLIMITED);
+        }
+        self.reload_broker_users(access);
+        let reader = access.sender_via(request, source_of(connection));
+        let name = reader.name();
+        // Brokers in other processes may well know this account, so "no such account" would mislead.
+        let is_unknown_here =
+            !self.has_broker_users && !name.is_empty() && !access.has_account(name);
+        let admission = if is_unknown_here && !access.is_valid(&reader) {
+            Err(access.refuse(
+                &reader,
+                format_args!("{UNKNOWN_READER_REMARK}: add {name} there"),
+            ))
+        } else {
+            access.require(&reader, [])
+        };
+        admission.map_err(|denied| Refusal::With(denied.code(), denied.remark()))?;
+        Ok(Rights::of(access, reader))
+    }
+
     fn check_acl(
         &self,
         access: &AccessControl,
@@ -127,11 +174,7 @@ impl State {
         if self.is_signed_by_embedded_server(request) {
             return Ok(());
         }
-        if self.has_broker_users {
-            // Reload the user file if it has changed, so that the broker's creation or deletion of a user takes effect
-            // at once.
-            access.poll();
-        }
+        self.reload_broker_users(access);
         let source = source_of(connection);
         let acl_request = Request {
             code: request.code,
@@ -159,9 +202,9 @@ impl State {
             && SigningKey::new(secret).verify(request.ext.iter(), &request.body, field(SIGNATURE))
     }
 
-    /// Without access control, a client of the gateway is trusted only if there is at least one broker set, and every
-    /// set admits anybody.
-    fn refuses_gateway_client(&self, connection: &Connection) -> bool {
+    /// Without access control, a client of the gateway is trusted only if every broker set admits anybody. Until a set
+    /// has registered, it may only read.
+    fn refuses_gateway_client(&self, request: &Command, connection: &Connection) -> bool {
         if source_of(connection).gateway_client.is_none() {
             return false;
         }
@@ -169,30 +212,36 @@ impl State {
         let clusters = self.view.cluster_info_with_absent_sets().cluster_addr_table;
         let sets = Vec::from_iter(clusters.into_values().flatten());
         let open = self.open_sets.read();
-        sets.is_empty() || sets.iter().any(|set| !open.contains(set))
+        (sets.is_empty() && !READING_CODES.contains(&request.code))
+            || sets.iter().any(|set| !open.contains(set))
     }
 
+    /// Returns the rights that limit a listing.
     pub(super) fn check_access(
         &self,
         request: &Command,
         connection: &Connection,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Rights, Refusal> {
+        if PUBLIC_CODES.contains(&request.code) {
+            return Ok(Rights::UNLIMITED);
+        }
         let Some(access) = &self.access else {
-            if !PUBLIC_CODES.contains(&request.code) && self.refuses_gateway_client(connection) {
+            if self.refuses_gateway_client(request, connection) {
                 return Err(Refusal::With(
                     response::NO_PERMISSION,
                     GATEWAY_REFUSAL_REMARK.to_owned(),
                 ));
             }
-            return Ok(());
+            return Ok(Rights::UNLIMITED);
         };
-        if PUBLIC_CODES.contains(&request.code) {
-            return Ok(());
+        if READING_CODES.contains(&request.code) {
+            return self.identify_reader(access, request, connection);
         }
         if !MUTATING_CODES.contains(&request.code) {
             return Err(Refusal::not_supported(request.code));
         }
         self.check_acl(access, request, connection)
+            .map(|()| Rights::UNLIMITED)
             .map_err(|error| Refusal::With(AclError::CODE, error.remark()))
     }
 
@@ -203,7 +252,7 @@ impl State {
         connection: &Connection,
     ) -> Result<(), map::Refusal> {
         let Some(access) = &self.access else {
-            if self.refuses_gateway_client(connection) {
+            if self.refuses_gateway_client(request, connection) {
                 return Err(map::Refusal::new(
                     Reason::Denied,
                     GATEWAY_REFUSAL_REMARK.to_owned(),

@@ -69,6 +69,9 @@ impl State {
         drop(registry);
         if header.broker_id == MASTER_ID {
             self.record_declarations(header.broker_name, request);
+            self.heard_sets
+                .write()
+                .insert(header.broker_name.to_owned());
         }
         log_changes(&registered.changes);
         self.track_broker_connection(connection);
@@ -253,7 +256,6 @@ impl State {
                 .unwrap_or_default();
             let mut set = SetTopology::default();
             set.advertised = self.access_addresses.read().get(&name).cloned();
-            set.is_open = self.open_sets.read().contains(&name);
             set.cluster = data.cluster;
             for (broker, servers) in members.filter_servers.iter() {
                 set.filter_servers

@@ -3,6 +3,7 @@
 //! Requests for the namespace `ORDER_TOPIC_CONFIG` are passed to `order.rs`, because order configurations may be stored
 //! in a catalog.
 
+use minimq_common::acl::internal::Rights;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
     DeleteKVConfigRequest, GetKVConfigRequest, GetKVConfigResponse, GetKVListByNamespaceRequest,
@@ -10,6 +11,7 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::{Command, HeaderError};
 
+use super::access::is_listed_for;
 use super::{HandlerResult, Refusal, State, success};
 use crate::kv_config::ORDER_TOPIC_CONFIG;
 
@@ -77,10 +79,13 @@ impl State {
         Ok(success(request))
     }
 
-    pub(super) fn list_kv(&self, request: &Command) -> HandlerResult {
+    pub(super) fn list_kv(&self, request: &Command, rights: &Rights) -> HandlerResult {
         let header: GetKVListByNamespaceRequest<'_> = request.header()?;
         let list = match header.namespace {
-            ORDER_TOPIC_CONFIG => self.orders(),
+            ORDER_TOPIC_CONFIG => self.orders().map(|mut orders| {
+                orders.table.retain(|topic, _| is_listed_for(rights, topic));
+                orders
+            }),
             namespace => self.kv.list(namespace),
         };
         let list = list.ok_or_else(|| {

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use dashmap::DashMap;
 use minimq_common::acl::AccessControl;
+use minimq_common::acl::internal::Rights;
 use minimq_common::config::{Config, Update};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::internal::fingerprint::FINGERPRINTS_FIELD;
@@ -29,7 +30,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::Instant;
 
-pub(crate) use access::{follow_administrators, settings as access_settings};
+pub(crate) use access::{follow_catalog_users, settings as access_settings};
 
 use crate::blocking::in_thread;
 use crate::catalog;
@@ -70,6 +71,8 @@ pub(crate) struct State {
     pub(crate) fingerprints: RwLock<BTreeMap<String, String>>,
     /// The broker sets whose masters admit clients without an account.
     pub(crate) open_sets: RwLock<BTreeSet<String>>,
+    /// The broker sets whose master has registered since this name server's start.
+    pub(crate) heard_sets: RwLock<BTreeSet<String>>,
     /// Serializes changes to order configurations.
     pub(crate) order_lock: Mutex<()>,
     pub(crate) proxies: Mutex<Proxies>,
@@ -238,7 +241,9 @@ impl State {
     ) -> Option<Command> {
         let access = self.check_access(request, connection);
         let is_authorized = access.is_ok();
-        let answer = match access.and_then(|()| self.handle(request, connection, lock_mode)) {
+        let handled =
+            access.and_then(|rights| self.handle(request, &rights, connection, lock_mode));
+        let answer = match handled {
             Ok(answer) => answer,
             Err(Refusal::WouldWait) => return None,
             Err(Refusal::With(code, remark)) => {
@@ -268,6 +273,7 @@ impl State {
     fn handle(
         &self,
         request: &Command,
+        rights: &Rights,
         connection: &Connection,
         lock_mode: LockMode,
     ) -> HandlerResult {
@@ -292,11 +298,11 @@ impl State {
             | request::GET_SYSTEM_TOPIC_LIST_FROM_NS
             | request::GET_UNIT_TOPIC_LIST
             | request::GET_HAS_UNIT_SUB_TOPIC_LIST
-            | request::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST => self.topic_list(request),
+            | request::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST => self.topic_list(request, rights),
             request::PUT_KV_CONFIG => self.put_kv(request),
             request::GET_KV_CONFIG => self.get_kv(request),
             request::DELETE_KV_CONFIG => self.delete_kv(request),
-            request::GET_KVLIST_BY_NAMESPACE => self.list_kv(request),
+            request::GET_KVLIST_BY_NAMESPACE => self.list_kv(request, rights),
             kv::GET_KV_CONFIG_BY_VALUE if kv::is_by_value(request) => self.get_kv_by_value(request),
             kv::DELETE_KV_CONFIG_BY_VALUE if kv::is_by_value(request) => {
                 self.delete_kv_by_value(request)

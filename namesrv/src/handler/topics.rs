@@ -1,17 +1,20 @@
 //! Handles route lookups, topic lists and topic deletion (`DefaultRequestProcessor` of RocketMQ 4.9.8).
 
 use bytes::Bytes;
+use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::Language;
 use minimq_protocol::body::Flavour;
-use minimq_protocol::body::TopicRouteData;
+use minimq_protocol::body::{QueueData, TopicRouteData};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     DeleteTopicFromNamesrvRequest, GetRouteInfoRequest, GetTopicsByClusterRequest, WITH_ABSENT_SETS,
 };
 use minimq_protocol::version::V4_9_4;
 
+use super::access::is_listed_for;
 use super::{HandlerResult, LockMode, Refusal, State, log_changes, success};
+use crate::catalog::queues_of_order;
 use crate::registry::{MASTER_ID, UnitList};
 
 impl State {
@@ -36,10 +39,10 @@ impl State {
             true => self.order_of(header.topic),
             false => None,
         };
-        // If the client asks for it, the route of an ordered topic also lists the queues of broker sets that are down.
+        // If the client asks for it, the route also lists the queues of broker sets that are down.
         let mut absent_queues = Vec::new();
         if request.ext.contains(WITH_ABSENT_SETS) {
-            absent_queues = self.catalogs().ordered_queues(header.topic);
+            absent_queues = self.expected_queues(header.topic);
         }
         let body = self.view.route(header.topic).and_then(|route| {
             absent_queues.retain(|queues| route.queue_of(&queues.broker_name).is_none());
@@ -70,6 +73,9 @@ impl State {
             Some(data.to_json(flavour).into())
         });
         body.ok_or_else(|| {
+            if let Some(why) = self.why_route_is_unknown(request, header.topic) {
+                return Refusal::With(response::SERVICE_NOT_AVAILABLE, format!("{why}: try again"));
+            }
             Refusal::With(
                 response::TOPIC_NOT_EXIST,
                 format!(
@@ -79,6 +85,48 @@ impl State {
                 ),
             )
         })
+    }
+
+    /// For a topic without a route: why that does not show that the topic is missing. Routes come from masters, so after
+    /// a start there are none until those have registered. A client that asks for the sets that are down also hears of
+    /// a master that was lost later.
+    fn why_route_is_unknown(&self, request: &Command, topic: &str) -> Option<String> {
+        let consensus = self.consensus.as_ref()?;
+        let heard_sets = self.heard_sets.read();
+        let Some(queues) = self.catalogs().active_queues(topic) else {
+            let expects_master = self.deployment.is_some() || consensus.may_know_sets();
+            return (heard_sets.is_empty() && expects_master).then(|| {
+                "this name server has started, and no master has registered yet".to_owned()
+            });
+        };
+        let mut sets = queues.into_iter().map(|queues| queues.broker_name);
+        let awaited = sets.find(|set| match request.ext.contains(WITH_ABSENT_SETS) {
+            true => !self.view.has_master(set),
+            false => !heard_sets.contains(set),
+        })?;
+        Some(format!(
+            "topic {topic} exists, but no master of {awaited} is registered"
+        ))
+    }
+
+    /// Queues that a topic has even if its route lacks them. Producers count them, so that a key keeps its queue while a
+    /// set is down. Without a catalog, they are known from the last route or from the order configuration.
+    fn expected_queues(&self, topic: &str) -> Vec<QueueData> {
+        if let Some(queues) = self.catalogs().active_queues(topic) {
+            return queues;
+        }
+        let mut queues = self.view.last_queues_of_absent_sets(topic);
+        for ordered in queues_of_order(&self.order_of(topic).unwrap_or_default()) {
+            if queues
+                .iter()
+                .all(|known| known.broker_name != ordered.broker_name)
+            {
+                queues.push(ordered);
+            }
+        }
+        // A master registers all its topics, so it has lost one that it does not register.
+        queues.retain(|queues| !self.view.has_master(&queues.broker_name));
+        queues
     }
 
     /// Lists a slave as master during an election, because the Go client would cache a route without a master for 30 s.
@@ -111,9 +159,9 @@ impl State {
         }
     }
 
-    pub(super) fn topic_list(&self, request: &Command) -> HandlerResult {
+    pub(super) fn topic_list(&self, request: &Command, rights: &Rights) -> HandlerResult {
         let view = &self.view;
-        let list = match request.code {
+        let mut list = match request.code {
             request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER => view.all_topics(),
             request::GET_TOPICS_BY_CLUSTER => {
                 let header: GetTopicsByClusterRequest<'_> = request.header()?;
@@ -124,8 +172,10 @@ impl State {
             request::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST => {
                 view.unit_topics(UnitList::HasUnitSubUnunit)
             }
-            _ => view.system_topics(),
+            // Despite its name, this list has only the names of clusters and broker sets.
+            _ => return Ok(success(request).with_body(view.system_topics().to_wire())),
         };
+        list.topic_list.retain(|topic| is_listed_for(rights, topic));
         Ok(success(request).with_body(list.to_wire()))
     }
 

@@ -3,10 +3,11 @@
 //! invalidates the cached route answers.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
 use minimq_protocol::body::BrokerData;
+use parking_lot::RwLock;
 
 /// Broker id of a master. All other ids belong to slaves.
 pub const MASTER_ID: i64 = minimq_protocol::internal::MASTER_ID;
@@ -16,7 +17,6 @@ pub struct Broker {
     name: Arc<str>,
     cluster: Arc<str>,
     generation: AtomicU64,
-    /// Not `parking_lot`'s lock, which would keep this public type from being `RefUnwindSafe`.
     members: RwLock<Arc<Members>>,
 }
 
@@ -50,10 +50,7 @@ impl Broker {
 
     /// The current addresses and filter servers.
     pub fn members(&self) -> Arc<Members> {
-        self.members
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.members.read().clone()
     }
 
     /// A number that grows with each change of the members.
@@ -65,7 +62,7 @@ impl Broker {
     /// members in one answer, and then get a cached route with the old ones.
     pub(super) fn publish(&self, members: Members) {
         if *self.members() != members {
-            let mut published = self.members.write().unwrap_or_else(PoisonError::into_inner);
+            let mut published = self.members.write();
             *published = Arc::new(members);
             self.generation.fetch_add(1, Ordering::Release);
         }

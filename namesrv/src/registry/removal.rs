@@ -69,6 +69,7 @@ impl Registry {
 
     /// Deletes a topic, at all brokers or only at those of `cluster`. Does nothing if the topic does not exist.
     pub fn delete_topic(&mut self, topic: &str, cluster: Option<&str>) -> Vec<Change> {
+        self.view.absent.forget_topic(topic, cluster);
         let Some(route) = self.view.route(topic) else {
             return Vec::new();
         };
@@ -129,22 +130,38 @@ impl Registry {
         changes
     }
 
+    /// Must precede the removal of the set's queues, so that no reader finds them in neither place.
+    fn remember_as_absent(&self, name: &Arc<str>) {
+        let directory = self.view.directory();
+        for (cluster, _) in directory
+            .clusters
+            .iter()
+            .filter(|(_, sets)| sets.contains(name))
+        {
+            let queues = self.view.topics.iter().filter_map(|entry| {
+                Some((entry.key().clone(), entry.value().queue_of(name)?.data()))
+            });
+            let set = (cluster.clone(), name.clone());
+            self.view
+                .absent
+                .add(set, queues.collect(), self.rules.max_brokers);
+        }
+    }
+
     /// The set's queues leave the routes before its name leaves the directory, so that concurrent readers never see a
     /// route to an unknown broker.
     fn remove_broker(&mut self, broker: &Arc<Broker>) -> Change {
         let name = broker.name();
         self.write_wiped_topics.remove(&**name);
+        self.remember_as_absent(name);
         let topic_count = self.change_queues(
             |_, route| route.queue_of(name).is_some(),
             |_, queue| (queue.broker.name() != name).then(|| queue.clone()),
         );
         self.change_directory(|directory| {
             directory.brokers.remove(name);
-            directory.clusters.retain(|cluster, names| {
-                if names.remove(name) {
-                    let set = (cluster.clone(), name.clone());
-                    self.view.absent.add(set, self.rules.max_brokers);
-                }
+            directory.clusters.retain(|_, names| {
+                names.remove(name);
                 !names.is_empty()
             });
         });

@@ -45,7 +45,7 @@ impl TopicQueue {
         ]
     }
 
-    fn data(&self) -> QueueData {
+    pub(super) fn data(&self) -> QueueData {
         QueueData {
             broker_name: self.broker.name().to_string(),
             perm: self.perm,

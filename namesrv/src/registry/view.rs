@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use dashmap::DashMap;
-use minimq_protocol::body::{ClusterInfo, TopicList};
+use minimq_protocol::body::{ClusterInfo, QueueData, TopicList};
 use minimq_protocol::sys_flag::topic::{UNIT, UNIT_SUB};
 
 use super::MASTER_ID;
@@ -85,6 +85,11 @@ impl View {
         let mut info = self.cluster_info();
         self.absent.add_to_cluster_info(&mut info);
         info
+    }
+
+    /// The queues that a topic had at the sets which have recently lost their last broker. They may be back.
+    pub(crate) fn last_queues_of_absent_sets(&self, topic: &str) -> Vec<QueueData> {
+        self.absent.queues_of(topic)
     }
 
     /// All topics, sorted.

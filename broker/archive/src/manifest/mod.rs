@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::str::FromStr;
 use std::time::Duration;
 
-use minimq_protocol::body::FullTopic;
+use minimq_protocol::body::TopicConfig;
 
 pub use self::losses::{Losses, QueueRange};
 pub use self::low_watermark::LowWatermark;
@@ -23,7 +23,7 @@ const HEADER_LINE: &str = "mini-MQ topic 1\n";
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicManifest {
     /// The topic's configuration, or `None` if the topic is deleted.
-    pub settings: Option<FullTopic>,
+    pub settings: Option<TopicConfig>,
     /// For how many hours the archive keeps the topic's messages, or 0 if archiving is switched off.
     pub hours: i64,
     /// Messages below this point have expired or were purged.
@@ -139,7 +139,9 @@ impl TopicManifest {
         for line in text.strip_prefix(HEADER_LINE)?.lines() {
             let (name, rest) = line.split_once(' ')?;
             match name {
-                "settings" => manifest.settings = Some(FullTopic::from_json(rest.as_bytes()).ok()?),
+                "settings" => {
+                    manifest.settings = Some(TopicConfig::from_json(rest.as_bytes()).ok()?)
+                }
                 "hours" => manifest.hours = rest.parse().ok()?,
                 "gone" => manifest.gone_below = rest.parse().ok()?,
                 "lost" => (manifest.lost, manifest.skipped_to) = parse_pair(rest)?,

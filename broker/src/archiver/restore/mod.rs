@@ -243,17 +243,13 @@ impl Archiver {
                 .settings
                 .clone()
                 .or(existing)
-                .unwrap_or_else(|| {
-                    TopicConfig {
-                        topic_name: plan.topic.clone(),
-                        read_queue_nums: queue_count,
-                        write_queue_nums: queue_count,
-                        ..TopicConfig::default()
-                    }
-                    .into()
+                .unwrap_or_else(|| TopicConfig {
+                    topic_name: plan.topic.clone(),
+                    read_queue_nums: queue_count,
+                    write_queue_nums: queue_count,
+                    ..TopicConfig::default()
                 });
-            let base = Arc::make_mut(&mut settings.base);
-            base.read_queue_nums = base.read_queue_nums.max(queue_count);
+            settings.read_queue_nums = settings.read_queue_nums.max(queue_count);
             Some(settings)
         })
     }

@@ -228,7 +228,12 @@ impl Archiver {
     /// expire at once.
     fn choose_retention(&self, plan: &mut RestorePlan) {
         let settings = [
-            self.log.tables().topics.entry(&plan.topic),
+            self.log
+                .tables()
+                .topics
+                .get(&plan.topic)
+                .as_deref()
+                .cloned(),
             plan.manifest.settings.clone(),
         ];
         let configured = settings

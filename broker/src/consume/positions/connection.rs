@@ -4,8 +4,8 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
-use super::GroupQueue;
 use super::history::{History, Jump, PullOffset};
+use super::{EndRule, GroupQueue};
 
 /// If a connection uses more queues than this, its state is cleared, and it is then treated like a new connection.
 const MAX_QUEUES_REMEMBERED: usize = 1 << 16;
@@ -21,6 +21,8 @@ pub(super) struct QueueRead {
     /// The consumer has asked for the group's offset, and the group had none in this topic. Its next pull or commit
     /// shows where the group starts.
     pub(super) awaits_start: bool,
+    /// The rule that the consumer named when it asked for the offset.
+    pub(super) end_rule: EndRule,
     /// The consumer has followed a seek, but the broker has failed to record that in the journal. The next pull tries
     /// again.
     pub(super) has_unrecorded_arrival: bool,

@@ -39,7 +39,7 @@ impl Positions {
     fn changes_of_dropped_topics(&self, group: &str) -> Vec<Change> {
         let members = self.clients.members_of(group);
         let topics = members.iter().flat_map(|member| &*member.topics);
-        let subscribed: HashSet<&str> = topics.map(|topic| &*topic.name).collect();
+        let subscribed: HashSet<&str> = topics.map(String::as_str).collect();
         // If no member subscribes to an ordinary topic, the members may be pull consumers that declare no subscription,
         // or a tool that reads the group's dead letters.
         let are_subscriptions_known = !subscribed.iter().all(|topic| is_retry_or_dlq_topic(topic));

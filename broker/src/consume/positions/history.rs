@@ -18,7 +18,7 @@ use crate::clients::Membership;
 use crate::state::Fork;
 
 use super::connection::{ConnectionReads, QueueRead};
-use super::{GroupQueue, Positions};
+use super::{EndRule, GroupQueue, Positions};
 
 /// Some consumers, such as broadcasting ones, keep their own offsets, so no commit shows which history they have read.
 /// The broker distrusts the offsets on their new connections for this long after a fork. RocketMQ's consumers find a
@@ -141,10 +141,16 @@ impl Positions {
     }
 
     /// Called when a consumer asks for its group's offset. The consumer then discards the offset that it had in memory.
-    pub(crate) fn record_query(&self, reads: &mut ConnectionReads, queue: GroupQueue<'_>) {
+    pub(crate) fn record_query(
+        &self,
+        reads: &mut ConnectionReads,
+        queue: GroupQueue<'_>,
+        end_rule: EndRule,
+    ) {
         *reads.read_mut(queue) = QueueRead {
             history: Some(self.history_for_group(queue, self.history_of(queue.topic))),
             awaits_start: !self.offsets.has_offsets(queue.group, queue.topic),
+            end_rule,
             ..QueueRead::default()
         };
     }

@@ -20,7 +20,8 @@ impl Positions {
             self.jumps_to(GroupQueue::new(group, topic, queue_id), target)
         }));
         write_targets(writer)?;
-        self.lag_history.restart(group, topic, self.clock.now_ms());
+        self.lag_history
+            .restart((group, topic), targets, self.clock.now_ms());
         writer.write(jump_changes((group, topic), &jumps))
     }
 

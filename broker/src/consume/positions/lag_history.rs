@@ -1,13 +1,17 @@
 //! Samples of each consumer group's lag over the last minute, from which the rates of arrival and consumption are
-//! computed. Kept in memory only.
+//! computed, and the group's last filter and jumps. Kept in memory only.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use minimq_protocol::MessageView;
 use minimq_protocol::internal::lag::Flow;
 
 use crate::base::Mutex;
 use crate::selector::PullFilter;
+use crate::state::QueueOffsets;
+
+use super::Positions;
 
 /// The minimum time between samples. Consumers commit their offsets only every 5 s, so a rate over a short interval
 /// would be meaningless.
@@ -38,7 +42,9 @@ pub(crate) struct LagSeries {
     samples: VecDeque<LagSample>,
     /// The group's last known subscription filter. It is kept after the members leave, so that a stopped group's lag
     /// does not include tags that it never subscribed to.
-    pub(crate) filter: Option<Arc<PullFilter>>,
+    filter: Option<Arc<PullFilter>>,
+    /// The last jump in each queue: its target offset, and its time.
+    jumps: BTreeMap<i32, (i64, i64)>,
     /// When this master last saw the group connected, consuming, or with a jump of its offsets. It starts as the time
     /// of the first sample, because the group may have been active until a restart or a failover.
     pub(crate) active_ms: Option<i64>,
@@ -99,11 +105,28 @@ impl LagHistory {
 
     /// Drops the samples of a group whose offsets have jumped, because a jump forward would count as consumption, and a
     /// jump back would hide some.
-    pub(super) fn restart(&self, group: &str, topic: &str, now_ms: i64) {
+    pub(super) fn restart(
+        &self,
+        (group, topic): (&str, &str),
+        targets: &QueueOffsets,
+        now_ms: i64,
+    ) {
         self.update(group, topic, |series| {
+            let jumps = targets.iter().map(|(id, target)| (*id, (*target, now_ms)));
+            series.jumps.extend(jumps);
             series.samples.clear();
             series.active_ms = Some(now_ms);
         });
+    }
+
+    /// The time of the group's last jump in the record's queue, unless that led past the record.
+    pub(crate) fn sought_at(&self, group: &str, record: &MessageView) -> Option<i64> {
+        let series = self.series.lock();
+        let jumps = &series
+            .get(&(group.to_owned(), record.topic().to_owned()))?
+            .jumps;
+        let (target, at_ms) = *jumps.get(&record.queue_id())?;
+        (target <= record.queue_offset()).then_some(at_ms)
     }
 
     /// Removes the series that a pass over all groups did not visit. A visit leaves a sample that is younger than
@@ -113,6 +136,29 @@ impl LagHistory {
             let last_ms = series.samples.back().map(|last| last.at_ms);
             (last_ms.or(series.active_ms)).is_some_and(|ms| pass_start_ms - ms < MIN_INTERVAL_MS)
         });
+    }
+}
+
+impl Positions {
+    /// The filter of the group's members for a topic, or of its last members while it has none. `None` if this master
+    /// has not seen it, or cannot evaluate it because it runs on a filter server.
+    pub(crate) fn last_filter(&self, group: &str, topic: &str) -> Option<Arc<PullFilter>> {
+        let of_members = self.clients.subscription(group, topic);
+        self.lag_history.update(group, topic, |series| {
+            if let Some((_message_model, subscription)) = of_members {
+                let subscription = subscription.filter(|known| !known.data.class_filter_mode);
+                series.filter = subscription.and_then(|known| known.filter.clone());
+                series.active_ms = Some(self.clock.now_ms());
+            }
+            series.filter.clone()
+        })
+    }
+
+    /// For members that may leave before the next sample.
+    pub(crate) fn remember_filters(&self, group: &str) {
+        for topic in self.clients.topics_of(group) {
+            self.last_filter(group, &topic);
+        }
     }
 }
 
@@ -154,6 +200,14 @@ mod tests {
             Some((10.0, 0.0))
         );
         let history = LagHistory::default();
-        assert_eq!(rates(&history, || history.restart("G", "T", 1), 0, 0), None);
+        assert_eq!(
+            rates(
+                &history,
+                || history.restart(("G", "T"), &QueueOffsets::new(), 1),
+                0,
+                0
+            ),
+            None
+        );
     }
 }

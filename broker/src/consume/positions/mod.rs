@@ -37,7 +37,7 @@ pub(crate) use lag_history::LagSample;
 pub(crate) use losses::{GroupQueue, Losses};
 pub(crate) use new_sets::{KnownReaders, NewSets, StartedGroup};
 pub(crate) use position::Backlog;
-pub(crate) use start::Lookup;
+pub(crate) use start::{EndRule, Lookup};
 
 pub(crate) struct Positions {
     pub(crate) config: Arc<Config<BrokerConfig>>,

@@ -25,7 +25,7 @@ use crate::base::{Mutex, OrderedWatch, Refusal, may_block, name_servers_of};
 use crate::metadata::REGISTRATION_WAIT;
 use crate::state::{Change, LateStart, LateStarts};
 
-use super::Positions;
+use super::{EndRule, Positions};
 
 /// The topics for which all readers at the other sets are known and have offsets here.
 #[derive(Default)]
@@ -43,6 +43,7 @@ pub(crate) struct StartedGroup {
     pub(crate) group: String,
     pub(crate) topic: String,
     pub(crate) since_ms: i64,
+    pub(crate) end_rule: EndRule,
 }
 
 /// State shared between request handlers and the discovery task.
@@ -66,12 +67,20 @@ pub(crate) struct NewSets {
 }
 
 impl NewSets {
-    pub(super) fn announce(&self, group: &str, topic: &str, since_ms: i64) {
-        if !self.asked_sets.lock().is_empty() {
-            self.unannounced.lock().push(StartedGroup {
+    pub(super) fn announce(&self, group: &str, topic: &str, since_ms: i64, end_rule: EndRule) {
+        if self.asked_sets.lock().is_empty() {
+            return;
+        }
+        let mut unannounced = self.unannounced.lock();
+        if !unannounced
+            .iter()
+            .any(|started| started.group == group && started.topic == topic)
+        {
+            unannounced.push(StartedGroup {
                 group: group.to_owned(),
                 topic: topic.to_owned(),
                 since_ms,
+                end_rule,
             });
             self.has_news.notify_one();
         }

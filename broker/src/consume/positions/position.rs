@@ -5,7 +5,9 @@ use minimq_protocol::name;
 use minimq_store::internal::TieredQueue;
 use minimq_store::{Blocking, GetRequest, NoFilter, QueueOffset, StoreError};
 
-use super::Positions;
+use crate::state::PendingRun;
+
+use super::{EndRule, GroupQueue, Positions};
 
 /// How far back a consumer with `CONSUME_FROM_TIMESTAMP` is assumed to start. Consumers do not send their timestamp to
 /// the broker, so this is the default of `consumeTimestamp` in RocketMQ 4.9.8.
@@ -15,7 +17,7 @@ const LOOK_BACK_MS: i64 = 30 * 60 * 1000;
 #[derive(Clone, Copy)]
 pub(crate) struct Backlog {
     pub(crate) queue_id: i32,
-    /// The offset of the oldest unfinished message.
+    /// The offset of the oldest unfinished message, apart from retries that are not due yet.
     pub(crate) oldest: i64,
     pub(crate) messages: i64,
     /// The number of messages that were deleted unread.
@@ -44,11 +46,39 @@ impl Positions {
         Backlog {
             queue_id,
             expired: stored.map_or(0, |stored| (oldest - stored.max(0)).max(0)),
-            oldest,
+            oldest: self.skip_early_retries(GroupQueue::new(group, topic, queue_id), oldest),
             // `end - position` is negative if a consumer has committed an offset beyond the end.
             messages: messages.max(0),
             end,
         }
+    }
+
+    /// The first unfinished offset from `oldest` on whose message is not waiting out the delay of a retry. Nobody is
+    /// late for such a message, unless it holds up others in their order.
+    fn skip_early_retries(&self, queue: GroupQueue<'_>, oldest: i64) -> i64 {
+        let now_ms = self.clock.now_ms();
+        let is_early =
+            |run: &PendingRun| run.waits_for_retry() && run.group_hash == 0 && run.due_ms > now_ms;
+        let tables = self.log.tables();
+        let first_other =
+            tables.with_in_flight_queue((queue.group, queue.topic), queue.queue_id, |pending| {
+                let other = pending.runs().find(|(_, run)| !is_early(run));
+                other.map_or(pending.cursor(), |(start, _)| start)
+            });
+        first_other.map_or(oldest, |first_other| first_other.max(oldest))
+    }
+
+    /// Whether a consumer has a message of the queue, and still has time to finish it.
+    pub(crate) fn has_running_job(&self, group: &str, topic: &str, queue_id: i32) -> bool {
+        let now_ms = self.clock.now_ms();
+        let is_running = |run: PendingRun| {
+            run.delivered_ms != 0 && !run.waits_for_retry() && run.due_ms > now_ms
+        };
+        let tables = self.log.tables();
+        let found = tables.with_in_flight_queue((group, topic), queue_id, |pending| {
+            pending.runs().any(|(_, run)| is_running(run))
+        });
+        found == Some(true)
     }
 
     /// If the group has no stored offset, this is where a new consumer would start.
@@ -114,6 +144,11 @@ impl Positions {
                 .with_in_flight_queue((group, topic), queue_id, |queue| {
                     let mut stats = ReceivedQueue::default();
                     stats.oldest_offset = queue.consumer_offset().max(first);
+                    if let Some(oldest) = queue.pending_at(stats.oldest_offset) {
+                        stats.oldest_attempts = oldest.attempts.into();
+                        stats.oldest_is_ordered = oldest.group_hash != 0;
+                        stats.oldest_waits_for_retry = oldest.waits_for_retry();
+                    }
                     stats.cursor = queue.cursor().max(first);
                     stats.in_flight = queue.pending() - queue.untried();
                     stats.waiting = queue.untried();
@@ -150,8 +185,17 @@ impl Positions {
         group: &str,
         topic: &str,
         queue_id: i32,
+        rule: EndRule,
     ) -> Result<i64, StoreError> {
-        let begin = match self.start_at_either_end(group, topic, queue_id) {
+        let at_either_end = match rule {
+            EndRule::Strict if !topic.starts_with(name::RETRY_PREFIX) => {
+                let end = || self.store.reader().max_offset(topic, queue_id).get().max(0);
+                let queue = GroupQueue::new(group, topic, queue_id);
+                Some(self.default_offset(queue, rule).unwrap_or_else(end))
+            }
+            _ => self.start_at_either_end(group, topic, queue_id),
+        };
+        let begin = match at_either_end {
             Some(offset) => offset,
             None => {
                 let time = self.clock.now_ms() - LOOK_BACK_MS;

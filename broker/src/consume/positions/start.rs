@@ -6,6 +6,7 @@
 //! queue's end or searches for a time, and then pulls or commits at the result. From these requests the broker infers
 //! whether the consumer starts at the end or at a time, and starts the other queues in the same way.
 
+use minimq_protocol::body::ConsumeFromWhere;
 use minimq_protocol::name;
 use minimq_store::StoreError;
 
@@ -24,6 +25,15 @@ pub(crate) enum Lookup {
     End(i64),
     /// The client has searched for this time, in milliseconds.
     Time(i64),
+}
+
+/// Whether a new group that asks for the end starts there.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum EndRule {
+    /// The group reads a young topic from its beginning. Applications for RocketMQ's clients rely on that.
+    #[default]
+    UnlessYoung,
+    Strict,
 }
 
 impl Positions {
@@ -48,16 +58,22 @@ impl Positions {
     }
 
     /// The offset for a group that has none in a queue, or `None` if its consumer may choose. Reads the disk.
-    pub(crate) fn default_offset(&self, queue: GroupQueue<'_>) -> Option<i64> {
+    pub(crate) fn default_offset(&self, queue: GroupQueue<'_>, rule: EndRule) -> Option<i64> {
         let (topic, queue_id) = (queue.topic, queue.queue_id);
         let exists = self.queue_ids(topic).contains(&queue_id);
         let starts_at_beginning = (exists && self.must_read_all(queue.group, topic))
-            || (self.is_fully_in_memory(topic, queue_id) && self.is_young(topic));
+            || match rule {
+                EndRule::UnlessYoung => {
+                    self.is_fully_in_memory(topic, queue_id) && self.is_young(topic)
+                }
+                // The group has lost its offsets with an earlier topic of this name, so it is not new. It had one in
+                // queue 0, whereas this queue may not have existed.
+                EndRule::Strict => self.is_former_reader(GroupQueue::new(queue.group, topic, 0)),
+            };
         starts_at_beginning.then(|| self.first_offset(topic, queue_id))
     }
 
-    /// Whether all the topic's messages, from offset 0 on, are still in memory. As in RocketMQ, a new group then gets
-    /// all of them.
+    /// Whether all the topic's messages, from offset 0 on, are still in memory.
     fn is_young(&self, topic: &str) -> bool {
         self.queue_ids(topic)
             .all(|queue_id| self.is_fully_in_memory(topic, queue_id))
@@ -78,9 +94,7 @@ impl Positions {
         if !reads.read(queue).awaits_start || self.config.get().is_slave() {
             return;
         }
-        let is_new = !self.offsets.has_offsets(queue.group, queue.topic)
-            && !name::is_system_group(queue.group)
-            && !name::BUILT_IN_GROUPS.contains(&queue.group);
+        let is_new = self.is_new_reader(queue.group, queue.topic);
         // After a failure, the next pull tries again.
         if !is_new || may_block(|| self.start_by_inferred_rule(reads, queue, offset)).is_ok() {
             reads.read_mut(queue).awaits_start = false;
@@ -98,14 +112,18 @@ impl Positions {
         let (group, topic) = (queue.group, queue.topic);
         let lookups_of = |queue_id| reads.lookups(topic, queue_id).unwrap_or_default();
         let lookups = lookups_of(queue.queue_id);
-        let consumer_may_choose = self.default_offset(queue).is_none();
-        if consumer_may_choose && lookups.end == Some(offset) {
+        let rule = reads.read(queue).end_rule;
+        let consumer_may_choose = self.default_offset(queue, rule).is_none();
+        // An empty queue's end is also its beginning, and a consumer may have looked it up only to report its lag.
+        let means_beginning = offset == self.first_offset(topic, queue.queue_id)
+            && self.clients.from_where(group) == Some(ConsumeFromWhere::ConsumeFromFirstOffset);
+        if consumer_may_choose && lookups.end == Some(offset) && !means_beginning {
             let end_of = |queue_id| {
                 let end = self.store.reader().max_offset(topic, queue_id).get();
                 lookups_of(queue_id).end.unwrap_or(end).min(end)
             };
             self.store_start(group, topic, &self.for_each_queue(topic, end_of))?;
-            self.new_sets.announce(group, topic, self.clock.now_ms());
+            self.announce_start_at_end(group, topic, rule);
             return Ok(());
         }
         if let Some(time_ms) = lookups.time_ms {
@@ -115,7 +133,7 @@ impl Positions {
             let is_near = |start: &i64| start.abs_diff(offset) <= 1;
             if starts.get(&queue.queue_id).is_some_and(is_near) {
                 self.store_start(group, topic, &starts)?;
-                self.new_sets.announce(group, topic, time_ms);
+                self.new_sets.announce(group, topic, time_ms, rule);
                 return Ok(());
             }
         }
@@ -129,22 +147,42 @@ impl Positions {
         self.store_start(group, topic, &starts)
     }
 
+    pub(crate) fn announce_start_at_end(&self, group: &str, topic: &str, rule: EndRule) {
+        self.new_sets
+            .announce(group, topic, self.clock.now_ms(), rule);
+    }
+
+    /// If the group is new, makes the other sets start it at their beginning too. A consumer that wants the end reads
+    /// from the beginning if the topic is created after its start. It may see only this set in the topic's first route,
+    /// and would take the other sets' ends after a restart.
+    pub(crate) fn announce_start_at_beginning(&self, group: &str, topic: &str) {
+        const DAWN_OF_TIME_MS: i64 = 0;
+        if self.is_new_reader(group, topic) && !topic.starts_with(name::RETRY_PREFIX) {
+            self.new_sets
+                .announce(group, topic, DAWN_OF_TIME_MS, EndRule::Strict);
+        }
+    }
+
+    fn is_new_reader(&self, group: &str, topic: &str) -> bool {
+        !self.offsets.has_offsets(group, topic)
+            && !name::is_system_group(group)
+            && !name::BUILT_IN_GROUPS.contains(&group)
+    }
+
     /// Called when another set announces that the group has started there. The group gets this set's messages from
     /// `since_ms` on.
     pub(crate) fn start_as_announced(
         &self,
         queue: GroupQueue<'_>,
         since_ms: i64,
+        rule: EndRule,
     ) -> Result<(), Refusal> {
-        // A group that has offsets here, or must start at the beginning, misses nothing anyway.
-        if self.default_offset(queue).is_some() {
-            return Ok(());
-        }
-        self.store_start(
-            queue.group,
-            queue.topic,
-            &self.offsets_at(queue.topic, since_ms)?,
-        )
+        let starts = match self.default_offset(queue, rule) {
+            // Store that start too, because its reason, such as a young topic, may be gone when the group reads here.
+            Some(_) => self.first_offsets(queue.topic),
+            None => self.offsets_at(queue.topic, since_ms)?,
+        };
+        self.store_start(queue.group, queue.topic, &starts)
     }
 
     fn store_start(&self, group: &str, topic: &str, starts: &QueueOffsets) -> Result<(), Refusal> {

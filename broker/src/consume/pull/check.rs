@@ -12,7 +12,7 @@ use minimq_protocol::subscription::TYPE_SQL92;
 use minimq_protocol::sys_flag::pull as pull_flag;
 
 use crate::base::Refusal;
-use crate::clients::{check_expression_type, compile_request_filter};
+use crate::clients::{CarriedFilter, Reader, check_expression_type, compile_request_filter};
 use crate::config::BrokerConfig;
 use crate::consume::positions::{CommitKind, ConnectionReads, GroupQueue, PullOffset, Redirect};
 use crate::metadata::FAQ;
@@ -26,6 +26,7 @@ pub(crate) struct PullRequest<'r> {
     pub(crate) header: &'r PullMessageRequest<'r>,
     /// The consumer's group, if a filter server pulls on its behalf.
     pub(crate) for_group: Option<&'r str>,
+    pub(crate) connection: u64,
     pub(crate) peer: SocketAddr,
     pub(crate) rights: &'r Rights,
 }
@@ -104,18 +105,13 @@ fn validate_and_plan(
     };
     // Keep the version only if the filter comes from a heartbeat. `revalidate` then looks that filter up again.
     let sub_version = (!has_subscription && interim_filter.is_none()).then_some(header.sub_version);
-    let filter = if let Some(filter) = interim_filter {
-        Arc::new(filter)
+    let (filter, reader) = if let Some(filter) = interim_filter {
+        (Arc::new(filter), Reader::Unknown)
     } else if has_subscription {
-        let class_filter = pull_flag::has(header.sys_flag, pull_flag::CLASS_FILTER);
-        compile_request_filter(
-            header.subscription.unwrap_or_default(),
-            header.expression_type,
-            class_filter,
-            config,
-        )?
+        filter_from_request(pulls, config, request)?
     } else {
-        filter_from_heartbeat(pulls, config, (group, topic), header.sub_version, &settings)?
+        let member = (request.connection, header.sub_version);
+        filter_from_heartbeat(pulls, config, (group, topic), member, &settings)?
     };
     Ok(PullPlan {
         group: group.into(),
@@ -138,6 +134,9 @@ fn validate_and_plan(
             .and_then(|n| usize::try_from(n).ok())
             .unwrap_or(usize::MAX),
         filter,
+        connection: request.connection,
+        reader,
+        is_stopped: false,
         sub_version,
         stats: stats_cache.items(
             &pulls.stats,
@@ -185,13 +184,39 @@ fn filter_before_heartbeat(
         .then_some(PullFilter::Sql(selector))
 }
 
+fn filter_from_request(
+    pulls: &Pulls,
+    config: &BrokerConfig,
+    request: &PullRequest<'_>,
+) -> Result<(Arc<PullFilter>, Reader), Refusal> {
+    let header = request.header;
+    let carried = CarriedFilter {
+        group: header.consumer_group,
+        topic: header.topic,
+        expression_type: header.expression_type,
+        text: header.subscription.unwrap_or_default(),
+    };
+    let class_filter = pull_flag::has(header.sys_flag, pull_flag::CLASS_FILTER);
+    let filter =
+        compile_request_filter(carried.text, carried.expression_type, class_filter, config)?;
+    // Admin tools share a group, but commit nothing.
+    if class_filter || carried.group == name::TOOLS_CONSUMER_GROUP {
+        return Ok((filter, Reader::Harmless));
+    }
+    let limit = config.max_subscription_bytes.0;
+    let reader = pulls
+        .clients
+        .reader_of_pull(carried, request.connection, limit)?;
+    Ok((filter, reader))
+}
+
 fn filter_from_heartbeat(
     pulls: &Pulls,
     config: &BrokerConfig,
     (group, topic): (&str, &str),
-    sub_version: i64,
+    (connection, sub_version): (u64, i64),
     settings: &SubscriptionGroupConfig,
-) -> Result<Arc<PullFilter>, Refusal> {
+) -> Result<(Arc<PullFilter>, Reader), Refusal> {
     let missing = |what: &str| {
         Refusal::new(
             response::SUBSCRIPTION_NOT_EXIST,
@@ -213,8 +238,12 @@ fn filter_from_heartbeat(
             "the consumer's subscription not latest",
         ));
     }
+    let (reader, own) = pulls
+        .clients
+        .reader_by_heartbeat((group, topic), connection, sub_version);
+    let subscription = own.unwrap_or(subscription);
     check_expression_type(&subscription.data.expression_type, config)?;
-    subscription.filter.clone().ok_or_else(|| {
+    let filter = subscription.filter.clone().ok_or_else(|| {
         let why = subscription.compile().err().unwrap_or_default();
         Refusal::new(
             response::FILTER_DATA_NOT_EXIST,
@@ -222,7 +251,8 @@ fn filter_from_heartbeat(
                 "The broker's consumer filter data is not exist!Your expression may be wrong! {why}"
             ),
         )
-    })
+    })?;
+    Ok((filter, reader))
 }
 
 impl PullPlan {
@@ -242,8 +272,9 @@ impl PullPlan {
                 .check_consume_allowed(&config, (group, topic, self.queue_id), peer)?;
         match self.sub_version {
             Some(version) => {
-                self.filter =
-                    filter_from_heartbeat(pulls, &config, (group, topic), version, &settings)?;
+                let member = (self.connection, version);
+                (self.filter, self.reader) =
+                    filter_from_heartbeat(pulls, &config, (group, topic), member, &settings)?;
             }
             None if matches!(*self.filter, PullFilter::Sql(_)) => {
                 check_expression_type(TYPE_SQL92, &config)?

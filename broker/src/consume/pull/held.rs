@@ -16,7 +16,7 @@ use crate::selector::sql::Selector;
 use super::plan::PullPlan;
 
 /// If a queue has grown only by messages that a poll filters out, the poll is answered after this time, so that its
-/// offset advances.
+/// offset advances. So is a poll that has stopped before another member's message, since that member may have left.
 const ADVANCE_OFFSET_AFTER: Duration = Duration::from_secs(5);
 /// With more polls than this, closing a connection does not scan the table. The connection's polls are dropped at the
 /// next timeout check instead.
@@ -136,18 +136,19 @@ impl HeldPulls {
         });
     }
 
+    /// Moves polls to `ready` because of a new message. Leaves the stopped ones, which would only stop again.
     pub(super) fn take_from(
         &self,
         topic: &str,
         queue_id: i32,
         ready: &mut Vec<LongPoll>,
-        predicate: impl FnMut(&mut LongPoll) -> bool,
+        mut predicate: impl FnMut(&mut LongPoll) -> bool,
     ) {
         let mut topics = self.topics.lock();
         let queues = topics.get_mut(topic);
         if let Some(waiting) = queues.and_then(|queues| queues.get_mut(&queue_id)) {
             let before = ready.len();
-            ready.extend(waiting.extract_if(.., predicate));
+            ready.extend(waiting.extract_if(.., |poll| !poll.plan.is_stopped && predicate(poll)));
             self.count.fetch_sub(ready.len() - before, Ordering::SeqCst);
         }
     }

@@ -8,6 +8,7 @@ use minimq_protocol::code::response;
 use minimq_store::GetStatus;
 use tokio::time::Instant;
 
+use crate::clients::Reader;
 use crate::consume::positions::{History, Redirect};
 use crate::quota::Grant;
 use crate::selector::PullFilter;
@@ -35,6 +36,10 @@ pub(crate) struct PullPlan {
     pub(crate) max_count: usize,
     pub(crate) max_bytes: usize,
     pub(crate) filter: Arc<PullFilter>,
+    pub(crate) connection: u64,
+    pub(crate) reader: Reader,
+    /// Whether the pull waits before a message that only another member wants. New messages cannot end that wait.
+    pub(crate) is_stopped: bool,
     /// The version of the group's subscription that the client knows. `None` if the pull's filter does not come from a
     /// heartbeat.
     pub(crate) sub_version: Option<i64>,

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use crate::base::{Refusal, in_thread, spawn};
 use crate::config::BrokerConfig;
 use crate::consume::positions::{GroupQueue, History, Redirect};
+use crate::consume::retries::drop_passed_letters;
 use crate::log::records::{append_one, internal_message};
 use crate::selector::PullMatcher;
 
@@ -75,30 +76,24 @@ impl PullPlan {
             max_bytes: self.max_bytes,
         };
         let mut records = Vec::new();
-        let config = pulls.config.get();
-        let registered = &*pulls.registered_filters;
-        let mut matcher = PullMatcher::new(&self.filter);
-        if config.store.enable_consume_queue_ext {
-            matcher = matcher.with_bits(registered, &self.topic, &self.group);
-        }
-        if config.broker.filter_support_retry {
-            matcher = matcher.with_retry(registered, &self.topic);
-        }
         let started = Instant::now();
         let deadline = started + SCAN_TIMEOUT;
-        let mut result =
-            matcher.read_until(deadline, &pulls.store, &request, blocking, &mut records)?;
-        // The stored bits were computed for the group's registered SQL filter. If that filter has changed during the
-        // read, they no longer apply, so read again without them.
-        if !matcher.holds(registered, &self.topic, &self.group) {
-            records.clear();
-            let mut matcher = PullMatcher::new(&self.filter);
-            result =
-                matcher.read_until(deadline, &pulls.store, &request, blocking, &mut records)?;
+        let contest = pulls
+            .clients
+            .contest((&self.group, &self.topic), &self.reader);
+        let mut result = match &contest {
+            Some(contest) => {
+                contest.read_until(deadline, &pulls.store, &request, blocking, &mut records)?
+            }
+            None => self.read_by_own_filter(pulls, deadline, &request, blocking, &mut records)?,
+        };
+        // What a contest drops is no loss, even if the pull itself has no filter.
+        if contest.is_none() || result.status == GetStatus::OffsetTooSmall {
+            pulls
+                .positions
+                .count_skipped(queue, request.offset.get(), &self.filter, &result);
         }
-        pulls
-            .positions
-            .count_skipped(queue, request.offset.get(), &self.filter, &result);
+        drop_passed_letters(&self.group, &self.topic, &mut result, &mut records);
         let is_beyond_end = result.status == GetStatus::OffsetOverflowBadly
             && result.next_begin_offset == result.max_offset;
         if is_beyond_end {
@@ -108,6 +103,40 @@ impl PullPlan {
         pulls.stats.store.get_took(result.count, time);
         self.stats.took(time.as_millis() as i64);
         Ok(PullRead { result, records })
+    }
+
+    fn read_by_own_filter(
+        &self,
+        pulls: &Pulls,
+        deadline: Instant,
+        request: &GetRequest<'_>,
+        blocking: Blocking,
+        records: &mut Vec<Bytes>,
+    ) -> Result<GetResult, ReadError> {
+        let config = pulls.config.get();
+        let registered = &*pulls.registered_filters;
+        let mut matcher = PullMatcher::new(&self.filter);
+        if config.store.enable_consume_queue_ext {
+            matcher = matcher.with_bits(registered, &self.topic, &self.group);
+        }
+        // The group has one registered filter for a topic, which must not drop the retries of a member with another.
+        if config.broker.filter_support_retry && !pulls.clients.has_differing_filters(&self.group) {
+            matcher = matcher.with_retry(registered, &self.topic);
+        }
+        let result = matcher.read_until(deadline, &pulls.store, request, blocking, records)?;
+        if matcher.holds(registered, &self.topic, &self.group) {
+            return Ok(result);
+        }
+        // The stored bits were computed for the group's registered SQL filter. That filter has changed during the read,
+        // so read again without them.
+        records.clear();
+        PullMatcher::new(&self.filter).read_until(
+            deadline,
+            &pulls.store,
+            request,
+            blocking,
+            records,
+        )
     }
 
     /// The result of a read that only tells the consumer another offset.

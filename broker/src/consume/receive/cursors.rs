@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use crate::base::{Refusal, may_block};
-use crate::consume::positions::GroupQueue;
+use crate::consume::positions::{EndRule, GroupQueue};
 use crate::state::{InFlightQueue, QueueOffsets, Step};
 
 use super::exchange::Start;
@@ -42,6 +42,17 @@ impl GroupWorker {
                     state.version,
                 )
             });
+        // An HTTP worker may get its first answer from this set alone, and reach the others only after more messages
+        // have arrived there.
+        match *start {
+            Start::End(rule @ EndRule::Strict) if !service.offsets.has_offsets(group, topic) => {
+                service.positions.announce_start_at_end(group, topic, rule);
+            }
+            Start::Beginning if !ids.is_empty() => {
+                service.positions.announce_start_at_beginning(group, topic)
+            }
+            _ => {}
+        }
         self.init_queues(
             ids.into_iter().map(QueueRef::Topic).collect(),
             version,
@@ -98,21 +109,27 @@ impl GroupWorker {
     /// start if that is earlier. Records the messages before that offset as skipped.
     fn initial_offset(&self, id: QueueRef, start: &Start) -> Result<i64, Refusal> {
         let (topic, queue_id) = self.topic_and_queue_id(id);
-        let requested = match start {
-            Start::Beginning => 0,
-            Start::End => i64::MAX,
+        let first = self.readable_offsets(id).start;
+        let (requested, rule) = match start {
+            Start::Beginning => return Ok(first),
+            Start::End(rule) => (i64::MAX, *rule),
             // A queue that is not listed in `ends` was added after the consumer started, so it is read from its
             // beginning.
-            Start::InitialEndOffsets(ends) => ends.get(queue_id as usize).copied().unwrap_or(0),
+            Start::InitialEndOffsets(ends, rule) => {
+                (ends.get(queue_id as usize).copied().unwrap_or(0), *rule)
+            }
         };
-        let first = self.readable_offsets(id).start;
         if requested <= first {
             return Ok(first);
         }
         let positions = &self.service.positions;
         let default_start =
-            may_block(|| positions.exact_start_offset(&self.group, topic, queue_id))
+            may_block(|| positions.exact_start_offset(&self.group, topic, queue_id, rule))
                 .map_err(|error| read_refusal(topic, queue_id, &error))?;
+        // Another set's announcement may have stored the start meanwhile. The queue was then mistaken for an added one.
+        if let Some(stored @ 0..) = self.service.offsets.get(&self.group, topic, queue_id) {
+            return Ok(stored);
+        }
         let offset = default_start.min(requested);
         positions.record_receiving_start(GroupQueue::new(&self.group, topic, queue_id), offset)?;
         Ok(offset)

@@ -8,7 +8,7 @@ use minimq_protocol::message::{MessageView, RecordFields};
 use minimq_protocol::properties::PropertiesBuf;
 
 use crate::base::Refusal;
-use crate::state::{InFlightQueue, PendingRun, Step};
+use crate::state::{Blame, InFlightQueue, PendingRun, Step};
 
 use super::connection::{Consumer, NO_HOLDER};
 use super::due::Due;
@@ -54,6 +54,10 @@ pub(super) struct Delivery {
     /// The number of new messages left in the searched queues.
     pub(super) remaining: i64,
     pub(super) is_in_order: bool,
+    /// The only selected message is delivered for a trial.
+    pub(super) is_trial: bool,
+    /// That of the selected messages.
+    pub(super) blame: Blame,
 }
 
 impl GroupWorker {
@@ -71,13 +75,17 @@ impl GroupWorker {
             newly_pending,
             remaining,
             is_in_order,
+            is_trial,
+            blame,
         } = delivery;
+        debug_assert!(!is_trial || selected.len() == 1);
         let mut batch = ReceivedBatch {
             records: Vec::with_capacity(selected.len()),
             positions: Vec::with_capacity(selected.len()),
             pop_ms: self.service.clock.now_ms(),
             remaining,
             is_in_order,
+            is_trial_pending: blame == Blame::TrialPending,
             journal_end: 0,
         };
         let holder = if request.auto_renew {
@@ -97,6 +105,7 @@ impl GroupWorker {
                 attempts: failures.saturating_add(1),
                 group_hash,
                 holder,
+                blame,
                 delivered_ms: batch.pop_ms,
                 due_ms: Due::At(batch.pop_ms + request.invisible_ms).to_stored(),
             };
@@ -127,6 +136,9 @@ impl GroupWorker {
             return Ok(None);
         };
         batch.journal_end = end;
+        if is_trial {
+            self.record_trial(request, &batch);
+        }
         self.record_stats(&batch);
         Ok(Some(batch))
     }

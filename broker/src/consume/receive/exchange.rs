@@ -6,6 +6,8 @@ use bytes::Bytes;
 use minimq_common::acl::internal::Rights;
 use minimq_remoting::Connection;
 
+use crate::clients::Reader;
+use crate::consume::positions::EndRule;
 use crate::selector::PullFilter;
 
 use super::sdk_clients::SdkClient;
@@ -20,10 +22,13 @@ pub(crate) struct ReceiveRequest {
     pub(crate) invisible_ms: i64,
     pub(crate) start: Start,
     pub(crate) filter: Arc<PullFilter>,
+    pub(crate) reader: Reader,
     /// Whether the messages of a message group must be delivered in order.
     pub(crate) in_order: bool,
     /// Whether the broker renews the invisible time while the consumer is alive.
     pub(crate) auto_renew: bool,
+    /// Whether the consumer says when it begins a trial.
+    pub(crate) announces_trials: bool,
     /// Overrides the group's retry limit.
     pub(crate) max_retries: Option<i32>,
     /// An id that the client repeats when it retries a request whose answer it did not get.
@@ -35,11 +40,11 @@ pub(crate) struct ReceiveRequest {
 /// Where a group begins in a queue in which it has no offset.
 pub(crate) enum Start {
     Beginning,
-    End,
+    End(EndRule),
     /// The end offsets that the queues had when the consumer started, indexed by queue id. A value beyond a queue's
     /// current end counts as that end. Unlike `End`, this does not skip the messages that arrived between the
     /// consumer's start and this request.
-    InitialEndOffsets(Vec<i64>),
+    InitialEndOffsets(Vec<i64>, EndRule),
 }
 
 #[derive(Default)]
@@ -53,6 +58,8 @@ pub(crate) struct ReceivedBatch {
     /// The number of new messages left in the searched queues.
     pub(crate) remaining: i64,
     pub(crate) is_in_order: bool,
+    /// The only record is delivered for a trial, which the consumer must announce.
+    pub(crate) is_trial_pending: bool,
     /// The delivery is durable once the commit log is durable up to this offset.
     pub(crate) journal_end: i64,
 }

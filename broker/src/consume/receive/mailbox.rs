@@ -3,7 +3,6 @@
 //! The jobs `Confirmed`, `Withheld` and `Forwarded` tell a worker how far the answer to a receive request has got on
 //! its way to the consumer, so that the worker can requeue the messages of a lost answer (`lost_answers.rs`).
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -103,8 +102,6 @@ pub(crate) struct Workers {
     pub(super) mailboxes: Mutex<Directory<Mailbox>, { rank::TABLE }>,
     pub(crate) sdk_clients: SdkClients,
     pub(super) waiters: Arc<AtomicUsize>,
-    /// The (group, topic) pairs in which a FIFO topic is consumed without ordering, so that each gets only one warning.
-    pub(crate) unordered: Mutex<HashSet<(Arc<str>, Arc<str>)>>,
 }
 
 impl Workers {

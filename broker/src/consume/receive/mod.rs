@@ -28,6 +28,7 @@ mod service;
 mod settle;
 mod settlement;
 mod take;
+mod trials;
 mod worker;
 mod worker_state;
 

@@ -61,8 +61,14 @@ impl GroupWorker {
             .into_iter()
             .flatten()
             .filter_map(|(offset, max_count)| {
-                self.read(id, offset, max_count, &PullFilter::All, Instant::now())
-                    .ok()?
+                self.read(
+                    id,
+                    offset,
+                    max_count,
+                    (&PullFilter::All, None),
+                    Instant::now(),
+                )
+                .ok()?
             })
             .flat_map(|read| read.messages)
             // Skip the retries of other topics.

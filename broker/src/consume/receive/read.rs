@@ -14,6 +14,8 @@ use tokio::time::Instant;
 
 use crate::archive_reads::{archive_read_error, archive_timeout_error};
 use crate::base::{Refusal, may_block};
+use crate::clients::Contest;
+use crate::consume::retries::drop_passed_letters;
 use crate::selector::PullFilter;
 use crate::selector::PullMatcher;
 
@@ -39,7 +41,7 @@ impl GroupWorker {
         id: QueueRef,
         offset: i64,
         max_count: usize,
-        filter: &PullFilter,
+        (filter, contest): (&PullFilter, Option<&Contest>),
         deadline: Instant,
     ) -> Result<Option<QueueRead>, Refusal> {
         let (topic, queue_id) = self.topic_and_queue_id(id);
@@ -52,14 +54,16 @@ impl GroupWorker {
         };
         let mut records = Vec::new();
         let started = Instant::now();
-        let mut get = |blocking| {
-            PullMatcher::new(filter).read_until(
+        let store = &self.service.store;
+        let mut get = |blocking| match contest {
+            Some(contest) => contest.read_until(deadline, store, &request, blocking, &mut records),
+            None => PullMatcher::new(filter).read_until(
                 deadline,
-                &self.service.store,
+                store,
                 &request,
                 blocking,
                 &mut records,
-            )
+            ),
         };
         let result = match get(Blocking::Refused) {
             Err(ReadError::WouldBlock)
@@ -74,7 +78,7 @@ impl GroupWorker {
             Err(ReadError::WouldBlock) => may_block(|| get(Blocking::Allowed)),
             other => other,
         };
-        let result = result.map_err(|error| read_refusal(topic, queue_id, &error))?;
+        let mut result = result.map_err(|error| read_refusal(topic, queue_id, &error))?;
         self.archive_loads.lock().attempts.remove(&(id, offset));
         self.service
             .stats
@@ -83,6 +87,7 @@ impl GroupWorker {
         self.service
             .positions
             .count_skipped(self.group_queue(id), offset, filter, &result);
+        drop_passed_letters(&self.group, topic, &mut result, &mut records);
         // These statuses mean that `offset` lies beyond the queue's end, which happens on a new master whose last
         // messages are not readable yet.
         let is_readable = !matches!(

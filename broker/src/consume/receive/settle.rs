@@ -7,16 +7,16 @@
 //! 2. Write all steps to the journal. If the in-flight state has changed since planning began, write nothing and plan
 //!    again.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 
-use minimq_protocol::body::FullGroup;
+use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::delay_level::DelayLevels;
 
 use super::connection::NO_HOLDER;
 use super::settlement::{DeliveryHandle, RenewedTimes, SettleJob, SettleResult, Settlement};
 use crate::base::{Refusal, may_block};
 use crate::consume::retries::Attempts;
-use crate::state::{PendingRun, ReceiptStatus, Step};
+use crate::state::{Blame, PendingRun, ReceiptStatus, Step};
 
 use super::queue_ref::{PlannedSteps, QueueRef};
 use super::worker_state::GroupWorker;
@@ -32,7 +32,7 @@ impl GroupWorker {
         let (write_result, outcomes) = loop {
             let planned_versions = self.in_flight_versions();
             let mut steps = PlannedSteps::default();
-            let mut finished = HashSet::new();
+            let mut spent = HashMap::new();
             // If this broker cannot write, as on a slave, refuse all requests without checking them. Its state may be
             // out of date, and make valid handles look stale.
             if let Err(refusal) = self.service.log.writer().map(drop) {
@@ -46,7 +46,7 @@ impl GroupWorker {
                     handles,
                     settlement,
                     &mut steps,
-                    has_non_acks.then_some(&mut finished),
+                    has_non_acks.then_some(&mut spent),
                 )
             };
             let outcomes: Vec<_> = jobs.iter().map(&mut plan).collect();
@@ -69,15 +69,15 @@ impl GroupWorker {
 
     /// Adds the steps for one request to `steps`.
     ///
-    /// Planned steps are not applied yet, so a message still looks in flight after an earlier step of the batch has
-    /// ended it. `finished` collects such messages, so that they are not delayed or dead-lettered afterwards. A batch
-    /// of only acknowledgements has no such risk, and passes `None`.
+    /// Planned steps are not applied yet, so a handle still looks valid after an earlier step of the batch has ended
+    /// it. `spent` collects the messages of such handles, each with the handle's new status. A batch of only
+    /// acknowledgements needs none, and passes `None`.
     fn plan_settlement(
         &self,
         handles: &[DeliveryHandle],
         settlement: &Settlement,
         steps: &mut PlannedSteps,
-        mut finished: Option<&mut HashSet<(QueueRef, i64)>>,
+        mut spent: Option<&mut HashMap<(QueueRef, i64), ReceiptStatus>>,
     ) -> Result<SettleResult, Refusal> {
         let mut settled = SettleResult::default();
         for same_queue in handles.chunk_by(|a, b| a.queue_id == b.queue_id) {
@@ -92,20 +92,22 @@ impl GroupWorker {
                 .iter()
                 .zip(statuses.unwrap_or_else(|| vec![ReceiptStatus::Unknown; same_queue.len()]))
             {
-                let is_finished = finished
-                    .as_ref()
-                    .is_some_and(|finished| finished.contains(&(queue_ref, handle.offset)));
-                match status {
-                    ReceiptStatus::Current(run) if !is_finished => {
+                let position = (queue_ref, handle.offset);
+                let planned_status = spent.as_ref().and_then(|spent| spent.get(&position));
+                match planned_status.copied().unwrap_or(status) {
+                    ReceiptStatus::Current(run) => {
                         let step = self.settlement_step(*handle, run, settlement, &mut settled)?;
-                        if let (Step::End(_), Some(finished)) = (&step, &mut finished) {
-                            finished.insert((queue_ref, handle.offset));
+                        let new_status = match (&step, settlement) {
+                            (Step::End(_), _) => Some(ReceiptStatus::Ended),
+                            (_, Settlement::Retry { .. }) => Some(ReceiptStatus::Stale),
+                            _ => None,
+                        };
+                        if let (Some(new_status), Some(spent)) = (new_status, &mut spent) {
+                            spent.insert(position, new_status);
                         }
                         steps.push(queue_ref, step);
                     }
-                    ReceiptStatus::Current(_) | ReceiptStatus::Ended => {
-                        settled.already_finished += 1
-                    }
+                    ReceiptStatus::Ended => settled.already_finished += 1,
                     ReceiptStatus::Stale => settled.stale += 1,
                     ReceiptStatus::Unknown => settled.unknown += 1,
                 }
@@ -123,24 +125,56 @@ impl GroupWorker {
         settled: &mut SettleResult,
     ) -> Result<Step, Refusal> {
         let offsets = handle.offset..handle.offset + 1;
-        let (delay_ms, attempts) = match settlement {
-            Settlement::Acknowledge => return Ok(Step::End(offsets)),
+        let run = PendingRun { len: 1, ..run };
+        let replace_with = |run| Step::AddPending(handle.offset, run);
+        let mut delayed_by = |delay_ms: i64| {
+            // The clock may have gone back since the delivery.
+            let now_ms = self.service.clock.now_ms().max(run.delivered_ms);
+            let due_ms = now_ms.saturating_add(delay_ms);
+            settled.renewed = RenewedTimes {
+                pop_ms: run.delivered_ms,
+                invisible_ms: due_ms - run.delivered_ms,
+            };
+            PendingRun {
+                due_ms,
+                holder: NO_HOLDER,
+                ..run
+            }
+        };
+        Ok(match settlement {
+            Settlement::Acknowledge => Step::End(offsets),
+            Settlement::BeginTrial => {
+                // The message may have been given back since, and is then not to blame.
+                let blame = match run.blame {
+                    Blame::TrialPending => Blame::Sole,
+                    other => other,
+                };
+                replace_with(PendingRun { blame, ..run })
+            }
             Settlement::Delay {
                 ms,
                 counts_as_attempt: true,
-            } => (*ms, run.attempts),
-            // The delivery was counted as an attempt when it began, so take that back.
+            } if self.service.clients.pushes(&self.group) => replace_with(PendingRun {
+                blame: Blame::Reported,
+                ..delayed_by(*ms)
+            }),
             Settlement::Delay {
                 ms,
-                counts_as_attempt: false,
-            } => (*ms, run.attempts.saturating_sub(1)),
+                counts_as_attempt,
+            } => Step::Delay {
+                offsets,
+                due_ms: delayed_by(*ms).due_ms,
+                // The delivery was counted as an attempt when it began, so that may have to be taken back.
+                attempts: run.attempts.saturating_sub((!counts_as_attempt).into()),
+                holder: NO_HOLDER,
+            },
             Settlement::Retry {
                 ms,
                 max_retries,
                 why,
             } => {
                 let settings = self.settings();
-                let max_retries = max_retries.unwrap_or(settings.retry_max_times);
+                let max_retries = max_retries.unwrap_or(settings.retry_limit(run.group_hash != 0));
                 if i64::from(run.attempts) > i64::from(max_retries) {
                     return self.dead_letter(
                         QueueRef::from_wire(handle.queue_id),
@@ -150,26 +184,16 @@ impl GroupWorker {
                     );
                 }
                 self.service.stats.sent_back(&self.topic, &self.group);
-                (
-                    ms.unwrap_or_else(|| {
-                        retry_backoff_ms(&settings, &self.service.delay_levels, run.attempts)
-                    }),
-                    run.attempts,
-                )
+                let delay_ms = ms.unwrap_or_else(|| {
+                    retry_backoff_ms(&settings, &self.service.delay_levels, run.attempts)
+                });
+                replace_with(PendingRun {
+                    attempts: run.attempts.max(1),
+                    // This ends the receipt.
+                    delivered_ms: 0,
+                    ..delayed_by(delay_ms)
+                })
             }
-        };
-        // The clock may have gone back since the delivery.
-        let now_ms = self.service.clock.now_ms().max(run.delivered_ms);
-        let due_ms = now_ms.saturating_add(delay_ms);
-        settled.renewed = RenewedTimes {
-            pop_ms: run.delivered_ms,
-            invisible_ms: due_ms - run.delivered_ms,
-        };
-        Ok(Step::Delay {
-            offsets,
-            due_ms,
-            attempts,
-            holder: NO_HOLDER,
         })
     }
 
@@ -218,12 +242,12 @@ impl GroupWorker {
 }
 
 /// The backoff after a failed attempt, by the group's retry policy. The default policy uses the broker's delay levels.
-pub(crate) fn retry_backoff_ms(settings: &FullGroup, levels: &DelayLevels, attempt: u32) -> i64 {
-    let policy = settings
-        .extras
-        .group_retry_policy
-        .clone()
-        .unwrap_or_default();
+pub(crate) fn retry_backoff_ms(
+    settings: &SubscriptionGroupConfig,
+    levels: &DelayLevels,
+    attempt: u32,
+) -> i64 {
+    let policy = settings.group_retry_policy.clone().unwrap_or_default();
     let earlier_attempts = attempt.saturating_sub(1);
     if policy.kind.as_deref() == Some("EXPONENTIAL") {
         let exponential = policy.exponential.unwrap_or_default();

@@ -19,6 +19,8 @@ pub(crate) enum Settlement {
         ms: i64,
         counts_as_attempt: bool,
     },
+    /// The consumer now works on this message alone.
+    BeginTrial,
     /// Processing has failed: redeliver after a backoff, or dead-letter if no retry is left.
     Retry {
         /// The backoff, or `None` to use the group's retry policy.

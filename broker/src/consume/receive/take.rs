@@ -1,7 +1,7 @@
 //! One attempt of a worker to answer a receive request. A search can make progress without selecting a message, for
 //! example by moving a cursor past messages that a filter drops.
 
-use minimq_protocol::body::GroupExtras;
+use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::code::response;
 use minimq_protocol::internal::attributes::PRIORITY_FACTOR;
 use tokio::time::Instant;
@@ -22,6 +22,8 @@ pub(super) enum TakeOutcome {
     Incomplete,
     /// All queues were searched, and none has a message for this request now.
     Nothing,
+    /// This consumer gets nothing until it has finished its messages. Another one may get some.
+    Busy,
 }
 
 /// What the searches of one round share.
@@ -78,6 +80,7 @@ impl GroupWorker {
         let SearchOutcome {
             delivery,
             has_more,
+            is_consumer_busy,
             resume_at,
             error,
         } = Search::new(self, request, limits).run(&queues).await?;
@@ -110,6 +113,7 @@ impl GroupWorker {
                 Err(refusal)
             }
             (Some(NoVerdict::Refused(refusal)), _) if is_stuck || !has_more => Err(refusal),
+            _ if is_consumer_busy => Ok(TakeOutcome::Busy),
             _ if has_more => Ok(TakeOutcome::Incomplete),
             (_, Some(refusal)) => Err(refusal),
             _ if is_at_pending_limit => Err(self
@@ -144,7 +148,7 @@ impl GroupWorker {
         round: Round,
     ) -> Result<SearchPlan, Refusal> {
         let service = &self.service;
-        let topic = service.topics.entry(&self.topic).unwrap_or_default();
+        let topic = service.topics.get(&self.topic).unwrap_or_default();
         let queue_count = topic.read_queue_nums.clamp(1, MAX_QUEUES);
         if let Some(id) = request.queue_id.filter(|id| *id >= queue_count) {
             return Err(Refusal::new(
@@ -169,14 +173,12 @@ impl GroupWorker {
             .map(|retries| queues.extend(retries))
             .err();
         let settings = self.settings();
-        let is_in_order = request.in_order || settings.extras.consume_message_orderly == Some(true);
-        if topic.extras.message_type() == Some("FIFO") {
-            self.warn_if_unordered(is_in_order);
-        }
+        let is_in_order =
+            request.in_order || settings.consume_message_orderly == Some(true) || topic.is_fifo();
         self.drop_expired_pending(&queues)?;
-        let is_by_priority = topic.extras.message_type() == Some("PRIORITY")
+        let is_by_priority = topic.message_type() == Some("PRIORITY")
             && !is_in_order
-            && fastrand::u8(..100) < priority_factor(&settings.extras);
+            && fastrand::u8(..100) < priority_factor(&settings);
         if is_by_priority {
             self.sort_by_priority(&mut queues, queue_count);
         } else if request.queue_id.is_none() {
@@ -193,7 +195,11 @@ impl GroupWorker {
             deadline: round.deadline,
             max_count,
             pending_capacity: service.remaining_capacity(&self.group, &service.config.get()),
-            max_attempts: i64::from(request.max_retries.unwrap_or(settings.retry_max_times)) + 1,
+            max_attempts: i64::from(
+                request
+                    .max_retries
+                    .unwrap_or(settings.retry_limit(is_in_order)),
+            ) + 1,
             is_in_order,
             is_by_priority,
         };
@@ -203,28 +209,11 @@ impl GroupWorker {
             retry_error,
         })
     }
-
-    fn warn_if_unordered(&self, is_in_order: bool) {
-        let mut unordered = self.service.workers.unordered.lock();
-        let names = (self.group.clone(), self.topic.clone());
-        if is_in_order {
-            unordered.remove(&names);
-        } else if unordered.insert(names) {
-            let group = &*self.group;
-            let topic = &*self.topic;
-            tracing::warn!(
-                group,
-                topic,
-                "the topic is of type FIFO, but the group has no order: set it with `mqadmin group alter GROUP --set \
-                 consumeMessageOrderly=true`"
-            );
-        }
-    }
 }
 
 /// The percentage of a group's requests that get the highest priorities first.
-fn priority_factor(extras: &GroupExtras) -> u8 {
-    let factor = PRIORITY_FACTOR.number_in(&extras.attributes);
+fn priority_factor(group: &SubscriptionGroupConfig) -> u8 {
+    let factor = PRIORITY_FACTOR.number_in(&group.attributes);
     factor
         .and_then(|factor| factor.try_into().ok())
         .unwrap_or(100)

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use minimq_common::acl::internal::{AccessLevel, Caller, Right};
-use minimq_protocol::body::FullGroup;
+use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{POLLING_FULL, POLLING_TIMEOUT};
 use minimq_protocol::name;
@@ -111,6 +111,7 @@ impl ReceiveService {
             next_queue: fastrand::usize(..MAX_QUEUES as usize),
             throttled: Vec::new(),
             holders: HashMap::default(),
+            trials: Vec::new(),
             answers: RecentAnswers::default(),
             stats_cache: GetCache::default(),
             archive_loads: Mutex::default(),
@@ -120,8 +121,8 @@ impl ReceiveService {
 }
 
 impl GroupWorker {
-    pub(super) fn settings(&self) -> FullGroup {
-        self.service.groups.entry(&self.group).unwrap_or_default()
+    pub(super) fn settings(&self) -> Arc<SubscriptionGroupConfig> {
+        self.service.groups.get(&self.group).unwrap_or_default()
     }
 
     /// Returns the journal's end after the write. Writes nothing and returns `None` if a topic was deleted meanwhile,
@@ -293,9 +294,17 @@ impl GroupWorker {
     /// Returns `true` if the round or one of its searches stopped early, so that the next round should not wait for new
     /// messages.
     async fn serve_round(&mut self) -> bool {
-        // The queue ids (`None` means all queues) whose search has yielded no message in this round, even if it was
-        // incomplete. Further requests for them are skipped.
-        let mut empty_queues = BTreeSet::new();
+        // The searches that have yielded no message in this round, even if they were incomplete. Further requests for
+        // the same search are skipped. A search is a queue id (`None` means all queues), and a filter if they differ.
+        let mut empty_searches = BTreeSet::new();
+        let filters_differ = self
+            .service
+            .clients
+            .filters_differ(&self.group, &self.topic);
+        let search_of = |request: &ReceiveRequest| {
+            let filter = request.reader.filter_id().filter(|_| filters_differ);
+            (request.queue_id, filter)
+        };
         let mut has_more_to_search = false;
         let deadline = Instant::now() + MAX_ROUND_TIME;
         // The deadline applies only once a search has found something to do. An interrupted round continues at once, so
@@ -303,13 +312,17 @@ impl GroupWorker {
         let mut has_worked = false;
         let mut index = 0;
         self.throttled.retain(|(_, until)| *until > Instant::now());
-        while index < self.waiters.len() && !empty_queues.contains(&None) {
+        self.forget_ended_trials();
+        while index < self.waiters.len() && !empty_searches.contains(&(None, None)) {
             let request = &self.waiters[index].request;
             let is_throttled = self
                 .throttled
                 .iter()
                 .any(|(rights, _)| rights.is_same_account(&request.rights));
-            if is_throttled || empty_queues.contains(&request.queue_id) {
+            if is_throttled
+                || empty_searches.contains(&search_of(request))
+                || self.is_busy_with_trial(request)
+            {
                 index += 1;
                 continue;
             }
@@ -345,18 +358,24 @@ impl GroupWorker {
             let round = Round {
                 deadline,
                 // An earlier search of this round has already initialized the queues.
-                queues_initialized: !empty_queues.is_empty(),
+                queues_initialized: !empty_searches.is_empty(),
             };
             let taken = self.take(&waiter.request, grant, round).await;
             has_more_to_search |= matches!(taken, Ok(TakeOutcome::Incomplete));
-            has_worked |= !matches!(taken, Ok(TakeOutcome::Nothing));
+            has_worked |= !matches!(taken, Ok(TakeOutcome::Nothing | TakeOutcome::Busy));
             match taken {
+                Ok(TakeOutcome::Busy) => {
+                    self.waiters.insert(index, waiter);
+                    index += 1;
+                }
                 Ok(TakeOutcome::Incomplete | TakeOutcome::Nothing) => {
-                    empty_queues.insert(waiter.request.queue_id);
+                    empty_searches.insert(search_of(&waiter.request));
                     self.waiters.insert(index, waiter);
                     index += 1;
                 }
                 Ok(TakeOutcome::Messages(batch)) => {
+                    // Another filter's search may have stopped before these messages.
+                    has_more_to_search |= filters_differ && !empty_searches.is_empty();
                     self.answers.add(&waiter.request, &batch);
                     if waiter.request.auto_renew {
                         self.add_holder(
@@ -457,7 +476,10 @@ impl GroupWorker {
                     .filters
                     .refusal_if_unavailable(&self.group, &self.topic)
             });
-            let timeout = || Refusal::new(POLLING_TIMEOUT, "no message came in time");
+            let timeout = || Refusal {
+                kind: has_more_to_search.then_some(RefusalKind::Searching),
+                ..Refusal::new(POLLING_TIMEOUT, "no message came in time")
+            };
             waiter.answer(Err(outage.flatten().unwrap_or_else(timeout)));
         }
     }

@@ -19,6 +19,14 @@ use super::queue_ref::QueueRef;
 use super::recent_answers::RecentAnswers;
 use super::service::ReceiveService;
 
+/// A trial whose consumer gets no other message.
+pub(super) struct ExclusiveTrial {
+    pub(super) holder_id: u32,
+    pub(super) queue: QueueRef,
+    pub(super) offset: i64,
+    pub(super) delivered_ms: i64,
+}
+
 pub(super) struct GroupWorker {
     pub(super) service: Arc<ReceiveService>,
     pub(super) group: Arc<str>,
@@ -35,6 +43,7 @@ pub(super) struct GroupWorker {
     pub(super) throttled: Vec<(Rights, Instant)>,
     /// By holder id.
     pub(super) holders: HashMap<u32, Holder>,
+    pub(super) trials: Vec<ExclusiveTrial>,
     pub(super) answers: RecentAnswers,
     pub(super) stats_cache: GetCache,
     pub(super) archive_loads: Mutex<ArchiveLoads>,

@@ -7,11 +7,14 @@
 //!
 //! For example, if the letters 0 to 4 and 7 are handled, the entries are `0 → 5` and `7 → 8`. A third entry, under
 //! `ANCHOR_KEY`, holds the commit log offset of letter 7.
+//!
+//! A letter that has been moved (see `letter_mover`) exists only at its new offset.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use minimq_common::acl::internal::{AccessLevel, Rights};
+use minimq_journal::LETTER_MOVER_GROUP;
 use minimq_protocol::body::{ConsumeType, MessageModel};
 use minimq_protocol::header::{HandleDeadLettersRequest, MOST_REPLAYED, ranges_of};
 use minimq_protocol::name;
@@ -31,10 +34,10 @@ const ANCHOR_KEY: i32 = i32::MAX;
 
 /// A view of one group's dead-letter queue. A request reads only the handled ranges near its offsets, so that a bulk
 /// replay or discard takes linear time.
-struct DeadLetterQueue<'b> {
+pub(super) struct DeadLetterQueue<'b> {
     retries: &'b Retries,
     topic: String,
-    /// The offsets that the queue still has.
+    /// The offsets that the queue still has, without those that the mover has passed.
     readable: Range<i64>,
     /// The last handled range. `None` if no range is stored, or if the stored ranges are stale.
     last_range: Option<Range<i64>>,
@@ -48,15 +51,22 @@ fn last_handled(stored: &QueueOffsets) -> Option<Range<i64>> {
     stored.range(..ANCHOR_KEY).next_back().map(decode_range)
 }
 
+pub(super) fn first_unmoved(retries: &Retries, topic: &str) -> i64 {
+    let offsets = &retries.offsets;
+    offsets
+        .get(LETTER_MOVER_GROUP, topic, LETTER_QUEUE_ID)
+        .unwrap_or(0)
+}
+
 impl<'b> DeadLetterQueue<'b> {
-    fn open(retries: &'b Retries, group: &str) -> Result<Self, Refusal> {
-        let topic = name::dlq_topic(group);
+    pub(super) fn open(retries: &'b Retries, topic: String) -> Result<Self, Refusal> {
         let reader = retries.store.reader();
         let end = reader
             .max_offset(&topic, LETTER_QUEUE_ID)
             .get()
             .min(ANCHOR_KEY.into());
-        let readable = reader.min_offset(&topic, LETTER_QUEUE_ID).get().max(0)..end;
+        let start = reader.min_offset(&topic, LETTER_QUEUE_ID).get();
+        let readable = start.max(first_unmoved(retries, &topic))..end;
         let stored = retries
             .offsets
             .with_queues(HANDLED_GROUP, &topic, |stored| {
@@ -105,7 +115,7 @@ impl<'b> DeadLetterQueue<'b> {
         (before.end == offset).then_some(before.start)
     }
 
-    fn unhandled(&self, among: &Range<i64>) -> Vec<Range<i64>> {
+    pub(super) fn unhandled(&self, among: &Range<i64>) -> Vec<Range<i64>> {
         let among = among.start.max(self.readable.start)..among.end.min(self.readable.end);
         Ranges::from_iter(self.handled_near(among.clone())).gaps(among)
     }
@@ -183,6 +193,9 @@ impl<'b> DeadLetterQueue<'b> {
 
 pub(super) fn is_unhandled(retries: &Retries, group: &str, offset: i64) -> Result<bool, Refusal> {
     let topic = name::dlq_topic(group);
+    if offset < first_unmoved(retries, &topic) {
+        return Ok(false);
+    }
     let last = retries
         .offsets
         .with_queues(HANDLED_GROUP, &topic, last_handled);
@@ -191,7 +204,7 @@ pub(super) fn is_unhandled(retries: &Retries, group: &str, offset: i64) -> Resul
     if last.flatten().is_none_or(|last| last.end <= offset) {
         return Ok(true);
     }
-    Ok(!DeadLetterQueue::open(retries, group)?
+    Ok(!DeadLetterQueue::open(retries, topic)?
         .unhandled(&(offset..offset + 1))
         .is_empty())
 }
@@ -260,8 +273,9 @@ impl Retries {
 
     /// Returns ranges of queue offsets.
     pub(crate) fn unhandled_letters(&self, group: &str) -> Result<Vec<Range<i64>>, Refusal> {
-        let _guard = self.dead_letter_lock.lock();
-        Ok(DeadLetterQueue::open(self, group)?.unhandled(&(0..i64::MAX)))
+        let last_move = self.dead_letter_lock.lock();
+        last_move.wait_for_copies(self)?;
+        Ok(DeadLetterQueue::open(self, name::dlq_topic(group))?.unhandled(&(0..i64::MAX)))
     }
 
     pub(crate) fn is_unhandled_letter(&self, group: &str, offset: i64) -> Result<bool, Refusal> {
@@ -310,7 +324,7 @@ impl Retries {
         // Fail early if this broker cannot write to the journal.
         drop(self.log.writer()?);
         let _guard = self.dead_letter_lock.lock();
-        let letters = DeadLetterQueue::open(self, header.group)?;
+        let letters = DeadLetterQueue::open(self, name::dlq_topic(header.group))?;
         let unhandled: Vec<_> = requested
             .iter()
             .flat_map(|range| letters.unhandled(range))

@@ -1,6 +1,8 @@
 //! Handles messages that a consumer group has failed to process.
 
 mod dead_letters;
+mod letter_mover;
+mod letter_readers;
 mod recent_letters;
 mod send_back;
 
@@ -8,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use minimq_common::config::Config;
+use minimq_journal::LETTER_QUEUE_ID;
 use minimq_protocol::delay_level::DelayLevels;
 use minimq_store::Store;
 
@@ -20,11 +23,10 @@ use crate::metadata::Metadata;
 use crate::state::{GroupTable, OffsetTable, TopicTable};
 use crate::statistics::Stats;
 
+pub(crate) use letter_mover::LetterMover;
+pub(crate) use letter_readers::drop_passed_letters;
 pub(crate) use recent_letters::RecentLetters;
 pub(crate) use send_back::{Attempts, SendBack};
-
-/// The id of a dead-letter topic's only queue.
-const LETTER_QUEUE_ID: i32 = 0;
 
 pub(crate) struct Retries {
     pub(crate) config: Arc<Config<BrokerConfig>>,
@@ -41,8 +43,8 @@ pub(crate) struct Retries {
     pub(crate) metadata: Arc<Metadata>,
     /// Keeps concurrent requests from copying the same message. It is held while an operator replays or discards dead
     /// letters. It is also held while an operator moves a group's offset in a queue, because that can make the message
-    /// at the old offset a dead letter.
-    pub(crate) dead_letter_lock: Mutex<(), { rank::DEAD_LETTERS }>,
+    /// at the old offset a dead letter, and while dead letters are moved.
+    pub(crate) dead_letter_lock: Mutex<letter_mover::LastMove, { rank::DEAD_LETTERS }>,
     /// Whether a request has begun to replay dead letters, and has yet to mark them as handled.
     pub(crate) is_replaying: AtomicBool,
     pub(crate) recent_letters: RecentLetters,

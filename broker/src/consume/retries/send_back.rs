@@ -66,7 +66,7 @@ impl Attempts {
     fn reconsume_times_for(self, message: &MessageView) -> i32 {
         match self {
             Self::Fresh => 0,
-            Self::OneMore | Self::FilterFailed => message.reconsume_times().saturating_add(1),
+            Self::OneMore | Self::FilterFailed => message.attempts_used().saturating_add(1),
             Self::Exhausted(attempts) => attempts,
         }
     }
@@ -162,7 +162,7 @@ impl Retries {
         retry_queues: i32,
     ) -> Result<Destination, Refusal> {
         let (group, attempts) = (request.group, request.attempts);
-        let is_dead_letter = message.reconsume_times() >= max_retries || request.delay_level < 0;
+        let is_dead_letter = message.attempts_used() >= max_retries || request.delay_level < 0;
         let retry_topic = name::retry_topic(group);
         let flag = retry_topic_flag(request.unit_mode);
         let topic = self
@@ -189,7 +189,7 @@ impl Retries {
                 queue_id: self.metadata.random_queue(&topic),
                 level: match request.delay_level {
                     // As in RocketMQ, the first retry has level 3, and each further one the next level.
-                    0 => message.reconsume_times().saturating_add(3),
+                    0 => message.attempts_used().saturating_add(3),
                     level => level,
                 },
             }

@@ -55,8 +55,7 @@ enum Phase {
     /// requested.
     MustFetch,
     MustStore(Received),
-    /// The master's users are stored. `stored` holds the users that were active right afterwards, to detect a local
-    /// edit.
+    /// The master's users are stored. `stored` holds them as they became active, to detect a local edit.
     Stored {
         received: Received,
         stored: Arc<Users>,
@@ -162,7 +161,7 @@ impl<'b> UserReceiver<'b> {
                 users
                     .last_request
                     .store(received.last_request, Ordering::Release);
-                may_block(|| {
+                let stored = may_block(|| {
                     let master_users = Users::from_json(&received.json)?;
                     users.replace_with_master_users(
                         master_users,
@@ -172,7 +171,7 @@ impl<'b> UserReceiver<'b> {
                 })?;
                 self.phase = Phase::Stored {
                     received,
-                    stored: users.active(),
+                    stored,
                     changes,
                 };
             }
@@ -222,13 +221,14 @@ fn decode_list<T: FromValue>(body: &[u8]) -> Result<Vec<T>, UserError> {
 
 impl ReplicatedUsers {
     /// Replaces the users by the master's, whose revision is `number`. The local file is quarantined first if it may
-    /// have changes that the master never had.
+    /// have changes that the master never had. Returns the users that it has activated. The active ones may already be
+    /// others, because the file can be edited and reloaded while the revision is synced.
     fn replace_with_master_users(
         &self,
         mut master_users: Users,
         number: i64,
         is_new_slave: bool,
-    ) -> Result<(), UserError> {
+    ) -> Result<Arc<Users>, UserError> {
         let mut state = self.state.lock();
         // Load any edit of `users.json`.
         self.control.poll();
@@ -262,7 +262,7 @@ impl ReplicatedUsers {
                 .quarantine(&master_users)
                 .map_err(|error| format!("its own cannot be kept aside: {error}"))?;
         }
-        replace_users(&self.control, master_users).inspect_err(|_| {
+        let stored = replace_users(&self.control, master_users).inspect_err(|_| {
             // The file could not be written, but changes and deletions of users are active in memory. Record the active
             // users as the preceding revision, so that the next attempt does not quarantine them as local changes.
             state.revision = Some(Revision {
@@ -279,7 +279,7 @@ impl ReplicatedUsers {
         );
         self.file_was_lost.store(false, Ordering::Relaxed);
         self.received_revision.send_replace(number);
-        Ok(())
+        Ok(stored)
     }
 
     /// Called when the master turns out to lack this slave's log from `offset` on. If the revision of the local users

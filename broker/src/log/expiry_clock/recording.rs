@@ -44,8 +44,8 @@ impl Log {
         let topic_hours = self
             .tables()
             .topics
-            .entry(topic)
-            .as_ref()
+            .get(topic)
+            .as_deref()
             .and_then(topic_retention_hours);
         let former = self
             .expiry_clock

@@ -346,6 +346,13 @@ impl JournalLog for StoreLog {
     ) -> Result<(), StoreError> {
         scan_skipping_damage(&self.store, range, |record| {
             let origin = Origin::of(record).or_else(|| self.commit_origin(record));
+            // The progress of dead letters ends with their topic.
+            let at = PhysicalOffset(record.physical_offset());
+            if matches!(origin, Some(Origin::MovedLetter(_)))
+                && internal::is_topic_deleted(&self.store, record.topic(), at)
+            {
+                return Ok(());
+            }
             let progress = origin
                 .and_then(|origin| origin.implied_change(record.topic(), record.queue_offset()));
             progress.into_iter().for_each(&mut *visit);

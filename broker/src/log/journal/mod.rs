@@ -240,6 +240,7 @@ impl<L: JournalLog> Journal<L> {
                 self.log.restore_queue_ends(topic, ends, range.start);
                 state.queue_ends_at = Some(range.start);
             }
+            Change::TopicDeleted(_, topic) => state.buffered_progress.forget_topic(topic),
             Change::CopiesFollow => state.copies_from = Some(range.end),
             Change::CopiesRecorded => state.copies_from = None,
             Change::Lock { .. } => state.locks_end = range.end,

@@ -314,9 +314,9 @@ fn any_change(random: &mut fastrand::Rng) -> Change {
         len: 2,
         attempts: 1,
         group_hash: 0,
-        holder: 0,
         delivered_ms: 1,
         due_ms: 2,
+        ..PendingRun::default()
     };
     let step = |step| Change::Received {
         group: group.as_str().into(),
@@ -426,10 +426,10 @@ fn tables_from_elsewhere_replace_those_of_every_replica() {
     let slave = log.open_journal();
     let master = log.open_journal();
     master.replace_tables(|| {
-        master.tables.topics.replace(
-            VERSION,
-            [("New".into(), TopicConfig::new("New").into())].into(),
-        )
+        master
+            .tables
+            .topics
+            .replace(VERSION, [("New".into(), TopicConfig::new("New"))].into())
     });
     master.become_master(0).unwrap();
     master.writer().unwrap().write([topic("Later")]).unwrap();

@@ -20,6 +20,8 @@ pub(super) struct BufferedProgress {
     levels: BTreeMap<i32, i64>,
     ended_transactions: EndedTransactions,
     timers: FinishedTimers,
+    /// The queue offset of the next dead letter to move, by topic.
+    letters: BTreeMap<String, i64>,
 }
 
 impl BufferedProgress {
@@ -28,13 +30,26 @@ impl BufferedProgress {
             Change::Delivered { level, next } => _ = self.levels.insert(*level, *next),
             Change::TransactionsEnded(range) => self.ended_transactions.insert(range.clone()),
             Change::TimersDone { blocks, bits } => self.timers.insert(blocks.clone(), *bits),
+            Change::Offsets { topic, queues, .. } if queues.len() == 1 => {
+                let (_queue_id, next) = queues[0];
+                debug_assert!(progress == Change::letters_moved(topic, next));
+                self.letters.insert(topic.clone(), next);
+            }
             other => debug_assert!(false, "{other:?} is no progress"),
         }
         tables.apply(progress);
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.levels.is_empty() && self.ended_transactions.is_empty() && self.timers.is_empty()
+        self.levels.is_empty()
+            && self.ended_transactions.is_empty()
+            && self.timers.is_empty()
+            && self.letters.is_empty()
+    }
+
+    /// A new topic of this name numbers its messages from 0, so the progress in the deleted one would hide them.
+    pub(super) fn forget_topic(&mut self, topic: &str) {
+        self.letters.remove(topic);
     }
 
     fn changes(&self) -> Vec<Change> {
@@ -42,7 +57,9 @@ impl BufferedProgress {
             .levels
             .iter()
             .map(|(&level, &next)| Change::Delivered { level, next });
+        let letters = self.letters.iter();
         levels
+            .chain(letters.map(|(topic, next)| Change::letters_moved(topic, *next)))
             .chain(
                 self.ended_transactions
                     .ranges()

@@ -245,7 +245,7 @@ impl ReplicationGate {
         (in_sync_count < min_in_sync).then(|| {
             format!(
                 "{in_sync_count} of {min_in_sync} brokers are in sync (minInSyncReplicas): more slaves must be \
-                 connected, and have all messages"
+                 connected, and have all messages. If the set is meant to have fewer brokers, lower that key"
             )
         })
     }

@@ -39,9 +39,6 @@ pub(crate) fn open(
     prepare_initial_users(config, persist)?;
     let users = config.user_settings().map_err(AclFileError::Wrong)?;
     if !config.broker.acl_enable && users.is_none() {
-        if let Some(warning) = open_access_warning(config) {
-            tracing::warn!("{warning}");
-        }
         return Ok(None);
     }
     let control =
@@ -84,7 +81,7 @@ fn prepare_initial_users(config: &BrokerConfig, persist: bool) -> Result<(), Acl
     let has_users_to_add = user_config.migrates || !configured.is_empty();
     if !user_config.authentication_enabled && (has_users_to_add || file.exists()) {
         tracing::warn!(
-            "the users in {} do not count: set authenticationEnabled=true and authorizationEnabled=true",
+            "the users in {} do not count: set authenticationEnabled=true",
             file.display()
         );
     }
@@ -125,36 +122,11 @@ fn acl_settings(config: &BrokerConfig) -> AclSettings {
     }
 }
 
-fn open_access_warning(config: &BrokerConfig) -> Option<&'static str> {
-    let is_exposed = config.bind_ip().is_ok_and(|ip| !ip.is_loopback());
-    is_exposed.then_some(
-        "access control is off (aclEnable=false) and the ports for clients and slaves are open beyond this machine: \
-         whoever reaches them may do everything",
-    )
-}
-
 /// Reloads the ACL files and the users whenever they change, until the broker stops.
 pub(crate) async fn watch_access(broker: Arc<Broker>) {
     if let Some(control) = broker.access.clone() {
         control
             .watch(RELOAD_INTERVAL, broker.stopping.clone())
             .await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn access_control_is_off_by_default_and_a_port_open_to_others_gives_a_warning() {
-        let mut config = BrokerConfig::default();
-        assert!(!config.broker.acl_enable);
-        config.bind_address = "0.0.0.0".into();
-        assert!(open_access_warning(&config).is_some_and(|line| line.contains("aclEnable")));
-        for local in ["127.0.0.1", "::1"] {
-            config.bind_address = local.into();
-            assert_eq!(open_access_warning(&config), None, "{local}");
-        }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use minimq_common::acl::internal::Rights;
 use minimq_common::config::{Reading, Section};
-use minimq_common::internal::LayeredConfig;
+use minimq_common::listen::Listens;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 use minimq_protocol::Command;
 use minimq_protocol::body::DataVersion;
@@ -190,12 +190,8 @@ fn update_locally(
 fn check_changes(broker: &Broker, requested: &PropertiesFile) -> Result<(), String> {
     let before = broker.config.to_arc();
     let mut after = BrokerConfig::clone(&before);
-    // `local` is the configuration without the overlay. It must be valid too, because a starting broker validates it
-    // before fetching the overlay.
-    let mut local = broker.config.with_overlay(&[]);
     for entry in requested.entries() {
         let _ = after.set(entry.key, entry.value, Reading::RunTime);
-        let _ = local.set(entry.key, entry.value, Reading::RunTime);
     }
     let host = &after.broker.broker_ip1;
     let port = after.server.listen_port;
@@ -218,14 +214,16 @@ fn check_changes(broker: &Broker, requested: &PropertiesFile) -> Result<(), Stri
                     .to_owned(),
             );
         }
+        if !broker.config.is_given("bindAddress") && after.default_bind_ip() != before.bind_address
+        {
+            return Err(format!(
+                "the broker listens on {}, and this brokerIP1 would change that: set it at the start, or start the \
+                 broker with bindAddress",
+                before.bind_address
+            ));
+        }
     }
     broker.metadata.check_retention_keys(&after)?;
-    local.check_archive_keys().map_err(|why| {
-        format!(
-            "this change depends on a key of the cluster, so make it with `mqadmin cluster alter`. By the broker's own \
-             keys, {why}"
-        )
-    })?;
     after.check_access_address()?;
     after.check_replica_keys()
 }

@@ -138,7 +138,7 @@ pub(crate) fn stats_of_all_groups(
     };
     for group in broker
         .groups
-        .to_wrapper()
+        .to_body()
         .subscription_group_table
         .into_keys()
         .filter(|group| rights.sees_group(group))

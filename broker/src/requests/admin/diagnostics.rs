@@ -6,7 +6,7 @@ use std::sync::Arc;
 use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::body::{
-    DamagedRecordBody, DamagedRecordList, HeldPullBody, HeldPullList, MessageQueue, MixedMember,
+    DamagedRecordBody, DamagedRecordList, HeldPullBody, HeldPullList, MessageQueue,
     MixedSubscriptions, QueueLockBody, QueueLockList,
 };
 
@@ -42,18 +42,12 @@ pub(crate) fn mixed_subscriptions(
     request: &Command,
     rights: &Rights,
 ) -> Handled {
-    let mut mixed = broker.clients.mixed();
-    mixed.retain(|group, _| rights.sees_group(group));
-    let groups = mixed.into_iter().map(|(group, members)| {
-        let members = members.into_iter().map(|(client_id, mut topics)| {
-            topics.retain(|topic| rights.sees_topic(topic));
-            MixedMember { client_id, topics }
-        });
-        (group, members.collect())
-    });
-    let body = MixedSubscriptions {
-        groups: groups.collect(),
-    };
+    let mut groups = broker.clients.mixed();
+    groups.retain(|group, _| rights.sees_group(group));
+    for member in groups.values_mut().flatten() {
+        member.topics.retain(|topic| rights.sees_topic(topic));
+    }
+    let body = MixedSubscriptions { groups };
     Ok(success(request).with_body(body.to_wire()))
 }
 

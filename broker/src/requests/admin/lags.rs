@@ -68,6 +68,8 @@ fn topic_lag(broker: &Broker, measured: &Measurement<'_>) -> TopicLag {
     lag.delivery_rate = broker.stats.group_tps(topic, group);
     lag.flow = measured.flow;
     lag.has_deployed_filter = broker.deployed.attached(group, topic).is_some();
+    lag.has_busy_worker = !broker.clients.is_online(group)
+        && (0..measured.queues).any(|id| broker.positions.has_running_job(group, topic, id));
     lag.idle_ms = measured.idle_ms;
     lag.is_unsubscribed = is_offline_and_unsubscribed(broker, group, topic);
     lag.messages = measured.messages;

@@ -25,7 +25,7 @@ pub(crate) fn running_info(
     // The answer reveals the filters and stats of all the consumer's topics, so the caller must be allowed to see each.
     let topics = member.topics.iter();
     cx.rights
-        .require(topics.map(|topic| AccessLevel::Describe.on_topic(&topic.name)))?;
+        .require(topics.map(|topic| AccessLevel::Describe.on_topic(topic)))?;
     relay(cx, command, member, None);
     Ok(())
 }

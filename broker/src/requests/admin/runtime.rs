@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use minimq_protocol::body::KvTable;
-use minimq_protocol::header::{MINIMQ_VERSION, UNASKED_TRANSACTIONS};
+use minimq_protocol::header::MINIMQ_VERSION;
 use minimq_protocol::internal::dedup::SHORT_WINDOW;
 use minimq_protocol::internal::health::{IS_LONE_NODE, LOG_IN_DOUBT, NEEDS_NO_SLAVE};
 use minimq_protocol::internal::usage::{DELETES_EARLY, DISK_ROOM, LOG_HOURS, LOG_RATE};
 use minimq_protocol::{Command, name, version};
-use minimq_store::internal::{all_counters, room_below_disk_limit};
+use minimq_store::internal::room_below_disk_limit;
 use minimq_store::io::Space;
 
 use crate::config::WhenAlone;
@@ -95,9 +95,8 @@ impl StatsTable {
                 self.put(format!("{SHORT_WINDOW}{}", window.topic), window.covered_s);
             }
         }
-        // Open transactions whose state cannot be checked, because no producer of their group is available.
-        for (group, count) in broker.transactions.unasked.lock().counts() {
-            self.put(format!("{UNASKED_TRANSACTIONS}{group}"), count);
+        for (key, count) in broker.transactions.stuck.lock().figures() {
+            self.put(key, count);
         }
         for loss in broker.positions.losses.list() {
             if broker.clock.now_ms() - loss.last_ms < LOSS_REPORT_PERIOD_MS {
@@ -262,7 +261,7 @@ impl StatsTable {
         for (name, value) in broker.stats.send.snapshot() {
             self.put(format!("send.{name}"), value);
         }
-        for (name, value) in all_counters(&broker.store) {
+        for (name, value) in broker.store.log_store().counters().snapshot() {
             self.put(format!("store.{name}"), value);
         }
     }

@@ -7,6 +7,7 @@ use minimq_common::acl::AccessControl;
 use minimq_protocol::acl_signature::ACCESS_KEY;
 use minimq_protocol::command::UsualSend;
 use minimq_protocol::header::{FOR_ACCOUNT, SDK_PEER, SdkCaller, SendMessageRequest, sdk_peer};
+use minimq_protocol::internal::BORN_TIMES_FIELD;
 use minimq_protocol::{Command, HeaderError, RequestId};
 use minimq_store::{AppendMessage, AppendOutcome, Store};
 
@@ -122,12 +123,14 @@ impl SendRequest {
                 body: &send.body,
                 version: send.version,
                 sdk_peer: None,
+                born_times: None,
             },
             Self::Parsed(command) => SendMessage {
                 header: SendMessageRequest::decode_for(command.code, &command.ext)?,
                 body: &command.body,
                 version: command.version,
                 sdk_peer: sdk_peer(command),
+                born_times: command.ext.get(BORN_TIMES_FIELD),
             },
         })
     }

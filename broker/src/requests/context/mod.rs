@@ -246,13 +246,9 @@ impl RequestContext<'_, '_> {
     fn run_blocking_boxed(&mut self, request: Command, work: BlockingWork) -> Result<(), Refusal> {
         let semaphore = permits::semaphore_for(self.broker, &request);
         let reserved_bytes = reserve_request_bytes(self.broker, &request)?;
-        // If the request removes messages of a deduplicated topic, this guard keeps the connection's later sends to
+        // If the request removes messages of a topic, this guard keeps the connection's later deduplicated sends to
         // that topic from overtaking the request.
-        let removal_guard = self
-            .session
-            .sends
-            .pending_queues
-            .register_removal(self.broker, &request);
+        let removal_guard = self.session.sends.pending_queues.register_removal(&request);
         let responder = self.audited_responder(&request);
         let broker = self.broker.clone();
         let id = request.id();

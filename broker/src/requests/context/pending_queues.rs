@@ -1,9 +1,8 @@
-//! Preserves the order of one connection's sends to a deduplicated topic (`dedup.window`) when they have to wait in
-//! separate tasks.
+//! Preserves the order of one connection's sends to a topic when deduplication makes them wait in separate tasks.
 //!
-//! A send waits while the topic's window loads. It also waits for the connection's earlier *removals*: requests that
-//! remove messages, such as the recall of a timed message. A resend of a removed message is not a duplicate, so the
-//! removal must take effect first.
+//! A deduplicated send waits while the topic's window loads. It also waits for the connection's earlier *removals*:
+//! requests that remove messages, such as the recall of a timed message. A resend of a removed message is not a
+//! duplicate, so the removal must take effect first.
 //!
 //! Each topic with such waits has a *pending queue*. It holds no requests, only their completion signals. For example,
 //! let recalls and sends arrive in the order R1, S1, R2, S2. Then S1 waits for R1, and S2 waits for S1 and R2.
@@ -14,6 +13,7 @@ use minimq_protocol::Command;
 use minimq_protocol::internal::request_traits::Trait;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::produce::Plan;
 use crate::services::Broker;
 
 /// One connection's pending queues, by topic.
@@ -49,22 +49,19 @@ impl PendingQueues {
         self.0.is_empty()
     }
 
-    pub(crate) fn contains(&self, topic: &str) -> bool {
-        self.0.contains_key(topic)
+    /// Whether the send must join its topic's queue.
+    pub(crate) fn holds_up(&self, plan: &Plan<'_>) -> bool {
+        let queue = self.0.get(plan.header.topic);
+        queue.is_some_and(|queue| plan.dedup_rule.is_some() || queue.last_send.is_some())
     }
 
-    /// If `command` removes messages from a deduplicated topic, makes later sends to that topic wait until the returned
+    /// If `command` removes messages from a topic, makes later deduplicated sends to that topic wait until the returned
     /// guard is dropped.
-    pub(super) fn register_removal(
-        &mut self,
-        broker: &Broker,
-        command: &Command,
-    ) -> Option<DropGuard> {
+    pub(super) fn register_removal(&mut self, command: &Command) -> Option<DropGuard> {
         let topic = command
             .ext
             .get("topic")
             .filter(|_| Trait::RemovesMessages.applies_to(command.code))?;
-        broker.sends.dedup.window_ms_of(topic)?;
         self.forget_finished();
         let done = CancellationToken::new();
         let queue = self.0.entry(topic.to_owned()).or_default();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use minimq_protocol::Command;
-use minimq_protocol::body::{FullGroup, SubscriptionGroupConfig};
+use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{DescribeForSdkRequest, GROUP_SETTINGS, SdkCaller};
 use minimq_remoting::Client;
@@ -66,7 +66,7 @@ async fn fetch_group_settings<'a>(
     addresses: &'a [String],
     group: &str,
     caller: &SdkCaller<'_>,
-) -> Option<(&'a str, FullGroup)> {
+) -> Option<(&'a str, SubscriptionGroupConfig)> {
     let header = DescribeForSdkRequest {
         consumer_group: Some(group),
         ..Default::default()
@@ -82,10 +82,10 @@ async fn fetch_group_settings<'a>(
         let answer = answer
             .ok()
             .filter(|answer| answer.code == response::SUCCESS)?;
-        let settings = FullGroup::from_json(&answer.body).ok()?;
+        let settings = SubscriptionGroupConfig::from_json(&answer.body).ok()?;
         (settings.group_name == group).then_some((address.as_str(), settings))
     });
     // Prefer settings that an operator has chosen over the defaults of an auto-created group (`false` sorts first).
-    let defaults = FullGroup::from(SubscriptionGroupConfig::new(group));
+    let defaults = SubscriptionGroupConfig::new(group);
     found.min_by_key(|(_, settings)| *settings == defaults)
 }

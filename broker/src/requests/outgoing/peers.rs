@@ -31,6 +31,7 @@ use minimq_protocol::internal::member_health::{
 };
 use minimq_protocol::internal::{
     HEARTBEAT_TIMEOUT_FIELD, MASTER_ADDRESS_FIELD, NAME_SERVER_COUNT_FIELD, STARTED_MS_AGO_FIELD,
+    STRICT_END_FIELD,
 };
 use minimq_remoting::Client;
 use minimq_remoting::internal::{NameServers, local_address};
@@ -319,14 +320,23 @@ impl Peers for RemotePeers {
         })
     }
 
-    fn announce_start(&self, master: Target<'_>, reader: &TopicReader, age_ms: i64) -> Call<()> {
+    fn announce_start(
+        &self,
+        master: Target<'_>,
+        reader: &TopicReader,
+        age_ms: i64,
+        is_strict: bool,
+    ) -> Call<()> {
         let header = QueryConsumerOffsetRequest {
             consumer_group: &reader.group,
             topic: &reader.topic,
             ..QueryConsumerOffsetRequest::default()
         };
-        let request = Command::request_with(request::QUERY_CONSUMER_OFFSET, &header)
+        let mut request = Command::request_with(request::QUERY_CONSUMER_OFFSET, &header)
             .with_ext(STARTED_MS_AGO_FIELD, &age_ms.to_string());
+        if is_strict {
+            request = request.with_ext(STRICT_END_FIELD, "true");
+        }
         self.call_accepting_any_code(master, request, |answer| match answer.code {
             response::SUCCESS | response::QUERY_NOT_FOUND => Ok(()),
             _ => Err(refused(&answer)),
@@ -386,6 +396,7 @@ impl Peers for RemotePeers {
                 ha_server_addr: header.ha_server_addr.map(owned),
                 in_sync: owned(header.in_sync),
                 version: header.version,
+                member_count: header.member_count,
                 step_down: header.step_down,
                 time: header.time,
             });

@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use crate::base::{
     PeerError, Peers, Refusal, Scope, SetLookup, Target, TopicReader, in_thread, name_servers_of,
 };
-use crate::consume::positions::{KnownReaders, StartedGroup};
+use crate::consume::positions::{EndRule, KnownReaders, StartedGroup};
 use crate::services::Broker;
 use crate::state::ChangeCursor;
 
@@ -210,12 +210,14 @@ impl Discovery<'_> {
             group,
             topic,
             since_ms,
+            end_rule,
         } in started
         {
             let age_ms = broker.clock.now_ms().saturating_sub(since_ms);
             let reader = TopicReader { group, topic };
+            let is_strict = end_rule == EndRule::Strict;
             let announce = |master: &&String| {
-                peers.announce_start(Target::new(master, TIMEOUT), &reader, age_ms)
+                peers.announce_start(Target::new(master, TIMEOUT), &reader, age_ms, is_strict)
             };
             calls.extend(masters.iter().map(announce));
         }

@@ -15,6 +15,7 @@ use minimq_protocol::timer::{added, stored_due_ms};
 use minimq_protocol::{MessageView, name};
 
 use crate::base::Refusal;
+use crate::log::journal::Origin;
 use crate::services::Broker;
 use crate::waiting::WaitQueue;
 
@@ -76,8 +77,10 @@ impl<'r> RecordState<'r> {
 }
 
 fn stage(broker: &Broker, record: &MessageView) -> Option<Stage> {
+    let is_wait_over = broker.log.is_wait_over(record) == Some(true);
     match record.topic() {
-        _ if broker.log.is_wait_over(record) == Some(true) => None,
+        name::TIMER_TOPIC if is_wait_over && is_recalled(broker, record) => Some(Stage::Recalled),
+        _ if is_wait_over => None,
         name::TIMER_TOPIC | name::SCHEDULE_TOPIC => Some(Stage::Timer),
         // Each transaction check replaces a half message with a copy at the end of its queue, so only an unchecked
         // record is current.
@@ -89,6 +92,13 @@ fn stage(broker: &Broker, record: &MessageView) -> Option<Stage> {
         name::TRANS_CHECK_MAX_TIME_TOPIC => Some(Stage::AbandonedTransaction),
         _ => Some(Stage::Queued),
     }
+}
+
+/// Of the records of a timer that was moved, only the one that the producer sent counts.
+fn is_recalled(broker: &Broker, timer: &MessageView) -> bool {
+    let topic = added(timer.properties(), property::REAL_TOPIC);
+    Origin::of(timer).is_none()
+        && topic.is_some_and(|topic| broker.waiting.is_recalled(timer, topic).unwrap_or(false))
 }
 
 fn due_ms(broker: &Broker, record: &MessageView) -> Option<i64> {
@@ -145,6 +155,7 @@ pub(super) fn group_states(
         state.state = consumption(broker, &group, record);
         state.is_online = broker.clients.is_online(&group);
         state.has_filter = broker.deployed.attached(&group, topic).is_some();
+        state.sought_ms = broker.positions.lag_history.sought_at(&group, record);
         state.group = group;
         state
     });
@@ -152,14 +163,11 @@ pub(super) fn group_states(
 }
 
 fn consumption(broker: &Broker, group: &str, record: &MessageView) -> Consumption {
-    let (model, subscription) = broker
+    let (model, _) = broker
         .clients
         .subscription(group, record.topic())
         .unwrap_or_default();
-    // The broker cannot evaluate a filter that runs on a filter server (`class_filter_mode`).
-    let filter = subscription
-        .filter(|subscription| !subscription.data.class_filter_mode)
-        .and_then(|subscription| subscription.filter.clone());
+    let filter = broker.positions.last_filter(group, record.topic());
     let is_match = filter.map(|filter| {
         filter.may_match(tags_code(record.tags()))
             && filter.matches_record(&record.clone().into_raw())
@@ -174,7 +182,7 @@ fn consumption(broker: &Broker, group: &str, record: &MessageView) -> Consumptio
     }
 }
 
-/// Whether a record waits for the group, is in flight, or lies before the group's position (`Passed` or `Skipped`).
+/// Whether a record waits for the group or for its retry, is in flight, or lies before the group's position (`Passed` or `Skipped`).
 fn progress(broker: &Broker, group: &str, record: &MessageView) -> Consumption {
     let (topic, queue_id, offset) = (record.topic(), record.queue_id(), record.queue_offset());
     let tables = broker.log.tables();
@@ -190,8 +198,8 @@ fn progress(broker: &Broker, group: &str, record: &MessageView) -> Consumption {
     };
     let pop_state = tables.with_in_flight_queue((group, topic), queue_id, |queue| {
         match queue.pending_at(offset) {
-            // `delivered_ms` is 0 for a run that was never delivered.
-            Some(run) if run.delivered_ms > 0 => Consumption::InFlight,
+            Some(run) if run.waits_for_retry() => Consumption::Retrying,
+            Some(run) if run.was_delivered() => Consumption::InFlight,
             Some(_) => Consumption::Waiting,
             None => state_at_position(queue.cursor()),
         }

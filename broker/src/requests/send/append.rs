@@ -116,9 +116,7 @@ fn plan_all<'b: 'q, 'q>(
                 Err(refusal) => responder.refuse_or_forward(request, &refusal),
             },
             // Do not overtake the connection's unfinished requests for this topic.
-            Ok(plan) if responder.pending_queues.contains(plan.header.topic) => {
-                responder.park(request, &plan)
-            }
+            Ok(plan) if responder.pending_queues.holds_up(&plan) => responder.park(request, &plan),
             Ok(plan) => batch.push(request, plan),
             Err(refusal) => responder.refuse_or_forward(request, &refusal),
         }

@@ -46,6 +46,10 @@ pub(super) fn park(
     deferred.promise(id);
     let connection = answers.connection().clone();
     let ticket = pending_queues.enqueue_send(plan.header.topic);
+    if plan.dedup_rule.is_some() {
+        broker.sends.dedup.request_window(plan.header.topic);
+    }
+    let created_topic = plan.created_topic;
     let broker = broker.clone();
     spawn(async move {
         let message = request.message().map_err(Refusal::from);
@@ -57,7 +61,17 @@ pub(super) fn park(
         ticket.wait().await;
         let config = broker.config.to_arc();
         let durability = broker.log.required_wait(&config, Instant::now());
-        match store(&broker, &config, &connection, &request, message, durability).await {
+        match store(
+            &broker,
+            &config,
+            &connection,
+            &request,
+            message,
+            created_topic,
+            durability,
+        )
+        .await
+        {
             Ok(stored) => {
                 let ack_condition = stored.confirmation.wait;
                 let mut pending = PendingAcks::new(deferred, durability);
@@ -81,11 +95,13 @@ async fn store(
     connection: &Connection,
     request: &SendRequest,
     message: Result<SendMessage<'_>, Refusal>,
+    created_topic: bool,
     durability: DurabilityWait,
 ) -> Result<StoredSend, Refusal> {
     let (mut buffers, mut timer) = (StoreBuffers::default(), ReadTimer::default());
     let mut batch = Batch::new(broker, config, connection.peer(), &mut buffers);
-    let plan = batch.plan(message?)?;
+    let mut plan = batch.plan(message?)?;
+    plan.created_topic |= created_topic;
     batch.push(request, plan);
     batch.store(connection, &mut timer, Instant::now()).await;
     // Appending does not wake the threads that flush the log and build the consume queues, so wake them here.

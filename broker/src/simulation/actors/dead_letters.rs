@@ -26,6 +26,10 @@ impl Client {
         };
         let pulled = self.pull_at(reader, offset, ConsumeStyle::Reliable).await?;
         for number in pulled.records.iter().filter_map(number_of) {
+            assert!(
+                !self.model.get().retries_without_limit(group),
+                "{group} has given up on message {number}"
+            );
             self.model.get().consumption_mut(group, number).is_finished = true;
         }
         Some(pulled)
@@ -57,7 +61,8 @@ pub(super) async fn replay(mut client: Client) -> Option<()> {
             .pull_dead_letters(group, first_offset)
             .await?
             .records
-            .first()?,
+            .first()
+            .filter(|letter| letter.queue_offset() == first_offset)?,
     )?;
     let offsets = ranges_text(std::slice::from_ref(&(first_offset..first_offset + 1)));
     let header = HandleDeadLettersRequest {
@@ -66,6 +71,11 @@ pub(super) async fn replay(mut client: Client) -> Option<()> {
         replay: true,
     };
     client.model.get().replayed.insert(group);
+    client
+        .model
+        .get()
+        .consumption_mut(group, number)
+        .may_be_replayed = true;
     let started_ms = now_ms();
     let deliveries_before = client.model.get().consumption_mut(group, number).deliveries;
     let answer = client

@@ -9,6 +9,7 @@ mod operators;
 mod producers;
 mod pulls;
 mod receives;
+mod releases;
 mod transactions;
 mod users;
 
@@ -50,6 +51,7 @@ const ALL: &[(Actor, usize)] = &[
     (actor!(pulls::seek_back), 1),
     (actor!(pulls::heartbeat), 1),
     (actor!(receives::receive), 6),
+    (actor!(releases::consume_as_old_member), 2),
     (actor!(locks::lock_or_unlock), 1),
     (actor!(dead_letters::replay), 1),
     (actor!(operators::change_topic), 1),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use minimq_protocol::body::{FilterAttachment, FullGroup, QuotaList, SubscriptionGroupConfig};
+use minimq_protocol::body::{FilterAttachment, QuotaList, SubscriptionGroupConfig};
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
     CreateTopicRequest, DeleteSubscriptionGroupRequest, FilterVersionRequest,
@@ -50,13 +50,15 @@ pub(super) struct OperatorState {
 
 /// Creates or updates a group. `setting` is an arbitrary value that can be read back.
 pub(in crate::simulation) fn group_request(name: &str, setting: i64) -> Command {
-    let group = SubscriptionGroupConfig {
+    update_group(SubscriptionGroupConfig {
         retry_max_times: RETRIES,
         which_broker_when_consume_slowly: setting,
         ..SubscriptionGroupConfig::new(name)
-    };
-    Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)
-        .with_body(FullGroup::from(group).to_wire())
+    })
+}
+
+fn update_group(group: SubscriptionGroupConfig) -> Command {
+    Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).with_body(group.to_wire())
 }
 
 impl Client {
@@ -80,6 +82,8 @@ impl Client {
         counts.insert(write_queues);
         let attributes = [
             (topic == DEDUP_TOPIC).then_some("+dedup.window=3600,+message.type=PRIORITY"),
+            (topic == RECREATED_TOPIC && self.scenario.orders_by_default)
+                .then_some("+message.type=FIFO"),
             self.scenario.uses_archive.then_some("+reserve.time=720"),
         ];
         let attributes = Vec::from_iter(attributes.into_iter().flatten()).join(",");
@@ -201,7 +205,12 @@ pub(super) async fn set_up(client: Client) -> Option<()> {
         GROUPS
             .into_iter()
             .chain([WATCHED_GROUP, INSPECTOR_GROUP])
-            .map(|group| group_request(group, 0)),
+            .map(
+                |group| match client.model.get().retries_without_limit(group) {
+                    true => update_group(SubscriptionGroupConfig::new(group)),
+                    false => group_request(group, 0),
+                },
+            ),
     );
     client.call_all(requests).await?;
     // Start each group at offset 0. Skip this if the scenario adds this broker set to a running cluster: the new set
@@ -300,7 +309,7 @@ pub(super) async fn change_group(mut client: Client) -> Option<()> {
         },
     );
     let parse_value = |body: &[u8]| {
-        FullGroup::from_json(body)
+        SubscriptionGroupConfig::from_json(body)
             .unwrap()
             .which_broker_when_consume_slowly
     };

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use minimq_protocol::body::{ConsumerData, FullTopic, HeartbeatData, SubscriptionData};
+use minimq_protocol::body::{ConsumerData, HeartbeatData, SubscriptionData, TopicConfig};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     ConsumerSendMsgBackRequest, GetMaxOffsetRequest, GetTopicConfigRequest, PullMessageRequest,
@@ -122,7 +122,7 @@ impl Client {
             topic,
             queue_id,
         } = reader;
-        let selector = self.model.get().selector_of(group);
+        let (language, expression) = self.filter_in(group);
         let is_long_poll = style == ConsumeStyle::Flaky && self.one_in(4);
         let header = PullMessageRequest {
             consumer_group: group,
@@ -132,8 +132,8 @@ impl Client {
             max_msg_nums: style.batch_size(&mut self.rng),
             sys_flag: pull_flag::SUBSCRIPTION | if is_long_poll { pull_flag::SUSPEND } else { 0 },
             suspend_timeout_millis: 500,
-            subscription: Some(selector.expression()),
-            expression_type: Some(selector.language()),
+            subscription: Some(expression),
+            expression_type: Some(language),
             ..PullMessageRequest::default()
         };
         let purged_below = self.purged_below(topic);
@@ -264,7 +264,11 @@ impl Client {
             .call_with_header(request::GET_TOPIC_CONFIG, &GetTopicConfigRequest { topic })
             .await
             .ok()?;
-        Some(FullTopic::from_json(&answer.body).unwrap().read_queue_nums)
+        Some(
+            TopicConfig::from_json(&answer.body)
+                .unwrap()
+                .read_queue_nums,
+        )
     }
 }
 
@@ -283,6 +287,19 @@ pub(super) async fn pull_on(mut client: Client) -> Option<()> {
     let pulled = pull_from_any_queue(client, PULL_GROUP, Resume::FromMemory).await;
     connection.close(CloseReason::Requested("the consumer is done"));
     pulled
+}
+
+/// Pulls one batch of `DEDUP_TOPIC` on the client's own connection.
+pub(super) async fn pull_batch(mut client: Client, group: &'static str) -> Option<()> {
+    let queue_count = client.read_queue_count(DEDUP_TOPIC).await?;
+    let reader = QueueReader {
+        group,
+        topic: DEDUP_TOPIC,
+        queue_id: client.rng.choice(0..queue_count)?,
+    };
+    client
+        .consume(reader, ConsumeStyle::Flaky, Resume::AtStoredOffset)
+        .await
 }
 
 async fn pull_from_any_queue(
@@ -344,18 +361,23 @@ pub(super) async fn drain(
 
 /// Sends a consumer heartbeat, which also registers the group's SQL filter if it has one.
 pub(super) async fn heartbeat(client: Client) -> Option<()> {
-    let selector = client.scenario.pull_selector;
+    join(&client, PULL_GROUP).await
+}
+
+/// Makes the client's connection a member of `group`, with a subscription to `DEDUP_TOPIC`.
+pub(super) async fn join(client: &Client, group: &str) -> Option<()> {
+    let (language, expression) = client.filter_in(group);
     let subscription = SubscriptionData {
         topic: DEDUP_TOPIC.to_owned(),
-        expression_type: selector.language().to_owned(),
-        sub_string: selector.expression().to_owned(),
+        expression_type: language.to_owned(),
+        sub_string: expression.to_owned(),
         sub_version: now_ms(),
         ..Default::default()
     };
     let heartbeat = HeartbeatData {
         client_id: format!("member{}", client.connection.id()),
         consumer_data_set: vec![ConsumerData {
-            group_name: PULL_GROUP.to_owned(),
+            group_name: group.to_owned(),
             subscription_data_set: vec![subscription],
             ..Default::default()
         }],

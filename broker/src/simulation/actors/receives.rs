@@ -1,13 +1,14 @@
 //! The receiving consumers, which call the broker directly or as gRPC SDKs do through a proxy. Flaky consumers extend
 //! invisible times, request retries and abandon messages. Consumers behind a proxy also lose answers.
 //!
-//! They check that a message is not redelivered while it is invisible or after its acknowledgement, and that order is
-//! kept.
+//! They check that a message is not redelivered while it is invisible or after its acknowledgement, that a retry ends
+//! its receipt, and that order is kept.
 
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use minimq_protocol::Command;
+use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
     AckMessageRequest, ChangeInvisibleTimeRequest, PopMessageRequest, PopMessageResponse,
@@ -17,7 +18,7 @@ use minimq_protocol::message::{MessageView, split_records};
 use minimq_protocol::properties::name as property;
 use minimq_remoting::CloseReason;
 
-use crate::simulation::client::Client;
+use crate::simulation::client::{Client, OLD_TAG, Release};
 use crate::simulation::model::{
     DEDUP_TOPIC, FILTERED_GROUP, ORDERED_GROUP, RECEIVE_GROUP, RECREATED_GROUP, TOPICS,
     starts_at_end,
@@ -35,6 +36,8 @@ const PROXY_DEADLINE_SLACK_MS: i64 = 1_000 + QUIET_TICK.as_millis() as i64;
 const DIRECT_DEADLINE_SLACK_MS: i64 = 10_000;
 /// The invisible time for reliable consumers, and for messages that the broker renews automatically.
 const LONG_INVISIBLE_MS: i64 = 2_000;
+/// The number of a message that every [`Selector`](crate::simulation::scenario::Selector) matches.
+const STUBBORN_MESSAGE: usize = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct DeliveryKey {
@@ -51,6 +54,7 @@ struct Lease {
 /// Identifies a sequence of messages that must be delivered in order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct OrderingKey {
+    group: &'static str,
     topic: &'static str,
     queue_id: i32,
     message_group: String,
@@ -125,8 +129,8 @@ impl Consumer {
             .with_header(&header)
     }
 
-    fn deadline_slack_ms(self) -> i64 {
-        if self.group == ORDERED_GROUP && self.sdk_client.is_none() {
+    fn deadline_slack_ms(self, is_in_order: bool) -> i64 {
+        if is_in_order && self.sdk_client.is_none() {
             DIRECT_DEADLINE_SLACK_MS
         } else {
             PROXY_DEADLINE_SLACK_MS
@@ -176,7 +180,8 @@ impl Client {
             auto_renews,
             ..
         } = consumer;
-        let selector = self.model.get().selector_of(group);
+        let (language, expression) = self.filter_in(group);
+        let is_in_order = self.model.get().is_in_order(group, topic);
         let header = PopMessageRequest {
             consumer_group: group,
             topic,
@@ -190,8 +195,8 @@ impl Client {
             },
             poll_time: self.rng.choice([0, 100, 500])?,
             init_mode: starts_at_end(group, topic).into(),
-            exp_type: Some(selector.language()),
-            exp: Some(selector.expression()),
+            exp_type: Some(language),
+            exp: Some(expression),
             order: group == ORDERED_GROUP,
             attempt_id,
             auto_renew: auto_renews,
@@ -206,7 +211,7 @@ impl Client {
         let late_ms =
             now_ms() - started_ms - header.poll_time - (self.stalled_ms() - stalled_ms_before);
         assert!(
-            late_ms <= consumer.deadline_slack_ms(),
+            late_ms <= consumer.deadline_slack_ms(is_in_order),
             "a receive of {group} is answered {late_ms} ms after its deadline"
         );
         let answer = answer.ok()?;
@@ -218,6 +223,13 @@ impl Client {
         } = answer.header().unwrap();
         let records = Vec::from_iter(split_records(answer.body.clone()).map(Result::unwrap));
         consumer.check_batch(&records, purged_below);
+        // A client acknowledges a message with another tag without handling it, unless it comes from the retry topic.
+        let is_dropped =
+            |record: &MessageView| record.queue_id() < MAX_QUEUES && record.tags() != Some(OLD_TAG);
+        assert!(
+            self.release == Release::New || !records.iter().any(is_dropped),
+            "an old member of {group} gets a message that only the new one wants"
+        );
         let deliveries = records.iter().map(|record| {
             let message_number = self.model.get().record_delivery(group, record);
             let key = DeliveryKey {
@@ -239,8 +251,10 @@ impl Client {
                     },
                 );
             }
-            if group == ORDERED_GROUP {
-                self.check_order(topic, record);
+            // A retry queue also serves the group's other topic, so it is in order only if the whole group is.
+            let has_own_queue = group == ORDERED_GROUP || record.queue_id() < MAX_QUEUES;
+            if is_in_order && consumer.only_receives() && has_own_queue {
+                self.check_order(group, topic, record);
             }
             let handle = ReceiptHandle {
                 pop_time,
@@ -279,13 +293,14 @@ impl Client {
         );
     }
 
-    fn check_order(&self, topic: &'static str, record: &MessageView) {
+    fn check_order(&self, group: &'static str, topic: &'static str, record: &MessageView) {
         let message_group = record
             .properties()
             .get(property::SHARDING_KEY)
             .unwrap_or_default()
             .to_owned();
         let ordering_key = OrderingKey {
+            group,
             topic,
             queue_id: record.queue_id(),
             message_group,
@@ -304,6 +319,15 @@ impl Client {
         );
     }
 
+    /// One early message fails more often than a group's default retries allow.
+    fn keeps_failing(&self, group: &'static str, number: usize) -> bool {
+        let mut model = self.model.get();
+        model.retries_without_limit(group)
+            && number == STUBBORN_MESSAGE
+            && model.consumption_mut(group, number).deliveries
+                <= SubscriptionGroupConfig::DEFAULT_RETRIES + 1
+    }
+
     fn release_lease(&self, delivery: &Delivery) {
         self.model
             .get()
@@ -314,6 +338,13 @@ impl Client {
     }
 
     async fn settle(mut self, consumer: Consumer, mut delivery: Delivery) -> Option<()> {
+        if self.keeps_failing(consumer.group, delivery.message_number) {
+            self.release_lease(&delivery);
+            let delay_ms = 0;
+            let retry =
+                consumer.change_invisible_request(&delivery.handle, delay_ms, Some("retry"));
+            return self.call(retry).await.ok().map(drop);
+        }
         if consumer.style == ConsumeStyle::Flaky {
             if !consumer.auto_renews && self.one_in(4) {
                 self.extend_invisible_time(consumer, &mut delivery).await?;
@@ -330,16 +361,7 @@ impl Client {
                 0 => return None,
                 1 => {
                     self.release_lease(&delivery);
-                    let retry_delay_ms = 100;
-                    return self
-                        .call(consumer.change_invisible_request(
-                            &delivery.handle,
-                            retry_delay_ms,
-                            Some("retry"),
-                        ))
-                        .await
-                        .ok()
-                        .map(drop);
+                    return self.retry(consumer, &delivery).await;
                 }
                 _ => {}
             }
@@ -362,6 +384,21 @@ impl Client {
                 .acknowledged_ms
                 .insert(delivery.key, now_ms());
         }
+        Some(())
+    }
+
+    /// Requests a retry. An extension that follows it must be refused.
+    async fn retry(&self, consumer: Consumer, delivery: &Delivery) -> Option<()> {
+        let (started_ms, delay_ms) = (now_ms(), 100);
+        let change =
+            |outcome| consumer.change_invisible_request(&delivery.handle, delay_ms, outcome);
+        self.call(change(Some("retry"))).await.ok()?;
+        self.call(change(None)).await.ok()?;
+        assert!(
+            !self.model.get().is_fault_free_since(started_ms),
+            "a receipt of {} has outlived its retry",
+            consumer.group
+        );
         Some(())
     }
 
@@ -468,6 +505,21 @@ pub(super) async fn receive(mut client: Client) -> Option<()> {
             .then(|| client.rng.u64(..)),
     };
     client.run_consumer(consumer).await
+}
+
+/// Receives and settles one batch of `DEDUP_TOPIC` on the client's own connection.
+pub(super) async fn receive_batch(mut client: Client, group: &'static str) -> Option<()> {
+    let consumer = Consumer {
+        group,
+        topic: DEDUP_TOPIC,
+        style: ConsumeStyle::Flaky,
+        auto_renews: false,
+        sdk_client: None,
+    };
+    client
+        .fork()
+        .receive_and_settle(&mut client, consumer)
+        .await
 }
 
 pub(super) async fn drain(client: Client, group: &'static str, topic: &'static str) -> Option<()> {

@@ -11,7 +11,7 @@ use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_store::AppendResult;
 
 use crate::simulation::client::Client;
-use crate::simulation::model::{DEDUP_TOPIC, Model, number_of};
+use crate::simulation::model::{Model, number_of};
 use crate::simulation::{Shared, now_ms};
 use crate::transaction::Producers;
 
@@ -139,7 +139,7 @@ pub(super) async fn send(mut client: Client) -> Option<()> {
 /// Opens up to three transactions with the same message. They are ended on arbitrary connections, racing with one more
 /// transaction that commits.
 pub(super) async fn send_duplicates(mut client: Client) -> Option<()> {
-    let draft = client.draft_for(DEDUP_TOPIC, NO_DELAY_MS);
+    let draft = client.draft(NO_DELAY_MS);
     let draft = draft.clone().with_property(DEDUP_ID, draft.number);
     let decisions = Vec::from_iter((0..client.rng.u8(1..=3)).map(|_| client.one_in(4)));
     let open = join_all(
@@ -186,14 +186,25 @@ impl Producers for SimulatedProducers {
         now_ms() % 7_500 >= 2_500
     }
 
-    fn ask(&self, half: &MessageView, _: &PropertiesBuf, copy: &AppendResult) {
+    fn ask(&self, half: &MessageView, properties: &PropertiesBuf, copy: &AppendResult) {
         // Half messages from the scaling simulation (`cluster::scaling`) lack this property, and their checks stay
         // unanswered.
         let Some(index) = half.properties().get(TRANSACTION_INDEX_PROPERTY) else {
             return;
         };
         let (number, index): (_, usize) = (number_of(half).unwrap(), index.parse().unwrap());
+        // Some producers cannot decide until the checks have slowed down, or for 25 s if the checks are rare.
+        let checks = properties
+            .properties()
+            .get(property::TRANSACTION_CHECK_TIMES);
+        let is_checked_quickly = checks.is_some_and(|checks| checks.parse::<i64>().unwrap() <= 15);
         let model = &mut *self.0.get();
+        if number % 4 == 0
+            && is_checked_quickly
+            && now_ms() < model.messages[number].first_sent_ms + 25_000
+        {
+            return;
+        }
         model.actor_state.pending_transactions.push(HalfMessage {
             number,
             commits: model.messages[number].transaction_will_commit[index],

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::Command;
 use minimq_protocol::body::{
-    DeployedFilters, FilterAttachment, FullGroup, FullTopic, QuotaList, SubscriptionGroupConfig,
+    DeployedFilters, FilterAttachment, QuotaList, SubscriptionGroupConfig, TopicConfig,
 };
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
@@ -263,9 +263,8 @@ impl Operator {
         let value = match setting {
             Setting::Attribute(key) => {
                 let topic =
-                    FullTopic::from_json(&client.call(read_topic).await.ok()?.body).unwrap();
+                    TopicConfig::from_json(&client.call(read_topic).await.ok()?.body).unwrap();
                 topic
-                    .extras
                     .attributes
                     .unwrap_or_default()
                     .get(key)
@@ -279,7 +278,7 @@ impl Operator {
                     SubscriptionGroupConfig::new(GROUP).which_broker_when_consume_slowly;
                 match answer.code {
                     response::SUCCESS => Some(
-                        FullGroup::from_json(&answer.body)
+                        SubscriptionGroupConfig::from_json(&answer.body)
                             .unwrap()
                             .which_broker_when_consume_slowly,
                     )

@@ -169,8 +169,17 @@ impl Peers for SimulatedPeers {
         self.if_reachable(broker, self.remote.readers(broker, topics, greets))
     }
 
-    fn announce_start(&self, master: Target<'_>, reader: &TopicReader, age_ms: i64) -> Call<()> {
-        self.if_reachable(master, self.remote.announce_start(master, reader, age_ms))
+    fn announce_start(
+        &self,
+        master: Target<'_>,
+        reader: &TopicReader,
+        age_ms: i64,
+        is_strict: bool,
+    ) -> Call<()> {
+        let call = self
+            .remote
+            .announce_start(master, reader, age_ms, is_strict);
+        self.if_reachable(master, call)
     }
 
     fn progress(&self, broker: Target<'_>, reader: &TopicReader) -> Call<ConsumeStats> {

@@ -23,7 +23,6 @@ use self::file::LogFile;
 use self::folders::LogFolders;
 use crate::checkpoint::Checkpoint;
 use crate::config::{FlushDiskType, StoreConfig};
-use crate::counters::checks::CheckCounters;
 use crate::counters::{Counters, add};
 use crate::error::StoreError;
 use crate::io::Disk;
@@ -35,6 +34,8 @@ use crate::sync_monitor::SyncMonitor;
 
 /// `average_flush_bytes` is a moving average over about this many flushes.
 const AVERAGED_FLUSHES: i64 = 32;
+/// A flush of fewer bytes holds only a few messages. `AVERAGED_FLUSHES` of them in a row end a burst.
+const SMALL_FLUSH: i64 = 8 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogRead {
@@ -52,7 +53,6 @@ pub struct CommitLog {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) folders: LogFolders,
     pub(crate) counters: Arc<Counters>,
-    pub(crate) check_counters: CheckCounters,
     pub(crate) syncs: SyncMonitor,
     pub(crate) recent_records: RecentRecords,
     checkpoint: Arc<Checkpoint>,
@@ -63,6 +63,7 @@ pub struct CommitLog {
     published: AtomicI64,
     flushed: AtomicI64,
     average_flush_bytes: AtomicI64,
+    small_flushes_in_a_row: AtomicI64,
     /// Bytes from this offset on are read from the mapping.
     hot_from: AtomicI64,
     /// Messages beyond this offset are not dispatched, even if they are published. `i64::MAX` means no cap.
@@ -91,7 +92,6 @@ impl CommitLog {
             disk,
             folders: LogFolders::from_config(config),
             counters,
-            check_counters: CheckCounters::default(),
             syncs: SyncMonitor::default(),
             recent_records: RecentRecords::default(),
             file_size: config.mapped_file_size_commit_log as i64,
@@ -101,6 +101,7 @@ impl CommitLog {
             published: AtomicI64::new(end),
             flushed: AtomicI64::new(end),
             average_flush_bytes: AtomicI64::new(0),
+            small_flushes_in_a_row: AtomicI64::new(0),
             hot_from: AtomicI64::new(end),
             dispatch_cap: AtomicI64::new(i64::MAX),
             last_store_timestamp: AtomicI64::new(last_store_timestamp),
@@ -420,14 +421,28 @@ impl CommitLog {
     pub(crate) fn set_flushed(&self, end: i64) {
         let old_end = self.flushed.fetch_max(end, Ordering::AcqRel);
         let bytes = end - old_end;
-        // Only one flush runs at a time, so the average needs no atomic read-modify-write.
-        let average = self.average_flush_bytes();
+        // Only one flush runs at a time, so these figures need no atomic read-modify-write.
+        let small_flushes = match bytes < SMALL_FLUSH {
+            true => self.small_flushes_in_a_row.load(Ordering::Relaxed) + 1,
+            false => 0,
+        };
+        self.small_flushes_in_a_row
+            .store(small_flushes, Ordering::Relaxed);
+        let mut average = self.average_flush_bytes();
+        // The huge flushes of a burst would dominate the average for long after its end.
+        if self.has_only_small_flushes() {
+            average = average.min(SMALL_FLUSH);
+        }
         self.average_flush_bytes.store(
             average + (bytes - average) / AVERAGED_FLUSHES,
             Ordering::Relaxed,
         );
         self.assert_order();
         self.notify_if_limit_passes(old_end);
+    }
+
+    pub(crate) fn has_only_small_flushes(&self) -> bool {
+        self.small_flushes_in_a_row.load(Ordering::Relaxed) >= AVERAGED_FLUSHES
     }
 
     pub(crate) fn average_flush_bytes(&self) -> i64 {

@@ -14,7 +14,8 @@
 //!
 //! With `SYNC_FLUSH` the zeros are also synced. Overwriting blocks that are already on disk changes no file system
 //! metadata, so each later flush is a single write. But the disk then writes every byte twice, which pays off only for
-//! small flushes. So the zeros are not synced while flushes are large.
+//! small flushes. So the zeros are not synced while flushes are large. When such a burst ends, its unused pages are
+//! *taken back* and prepared again, because they are cached in large pieces (see `SYNCED_PIECE`).
 //!
 //! Syncing zeros in the current file would delay its flushes. So a file is zeroed and synced while it is still the
 //! spare. The current file is zeroed only if it is the first since startup, or if appends overtake the zeroing.
@@ -87,8 +88,10 @@ pub(crate) struct Preallocator {
     min_ahead_bytes: i64,
     max_ahead_bytes: i64,
     ready_until: AtomicI64,
-    /// An append needs pages up to this offset.
+    /// Appends need pages up to this offset, and write nothing beyond it.
     requested_until: AtomicI64,
+    /// With `SYNC_FLUSH`, the end of the pages that were prepared in large pieces.
+    large_pieces_until: AtomicI64,
     /// When appends reach this offset, more pages must be prepared.
     wake_at: AtomicI64,
     /// The disk has room for the log up to this offset.
@@ -151,6 +154,7 @@ impl Preallocator {
             gate,
             ready_until: AtomicI64::new(end),
             requested_until: AtomicI64::new(0),
+            large_pieces_until: AtomicI64::new(0),
             wake_at: AtomicI64::new(i64::MAX),
             space_limit: AtomicI64::new(i64::MAX),
             generation: AtomicU64::new(0),
@@ -198,17 +202,18 @@ impl Preallocator {
     /// Checks that pages up to `end` are ready, and requests them if not. `Err(None)` means that they are being
     /// prepared, and `Err(Some(reason))` that preparing them has failed.
     pub(crate) fn check_ready(&self, end: i64) -> Result<(), Option<Arc<Refusal>>> {
-        if end <= self.ready_until.load(Ordering::Acquire) {
+        // `take_back_pages` does the same in the opposite order, so at least one of the two sees the other's change.
+        self.requested_until.fetch_max(end, Ordering::SeqCst);
+        if end <= self.ready_until.load(Ordering::SeqCst) {
             return Ok(());
         }
-        self.requested_until.fetch_max(end, Ordering::AcqRel);
         self.wake_page_thread();
         Err(self.state.lock().page_refusal.clone())
     }
 
-    /// Wakes the page thread if prepared pages run low.
+    /// Wakes the page thread if prepared pages run low, or are to be taken back.
     pub(crate) fn on_appended(&self, end: i64) {
-        if end >= self.wake_at.load(Ordering::Relaxed) {
+        if end >= self.wake_at.load(Ordering::Relaxed) || self.has_pages_to_take_back() {
             self.wake_page_thread();
         }
     }
@@ -438,6 +443,9 @@ impl Preallocator {
                 _ if !was_woken => self.min_ahead_bytes,
                 _ => ahead,
             };
+            if self.has_pages_to_take_back() {
+                ahead = self.min_ahead_bytes;
+            }
             last_refill = refilled;
         }
     }
@@ -445,7 +453,44 @@ impl Preallocator {
     /// Does one step of work, and returns false if there is none. Pages come before the zeroing of the spare, because
     /// appends need them sooner.
     pub(crate) fn prepare_step(&self, ahead: i64) -> Result<bool, Refusal> {
-        Ok(self.prepare_pages(ahead)? || self.zero_spare()?)
+        Ok(self.take_back_pages()? || self.prepare_pages(ahead)? || self.zero_spare()?)
+    }
+
+    fn has_pages_to_take_back(&self) -> bool {
+        self.log.has_only_small_flushes()
+            && self.large_pieces_until.load(Ordering::Relaxed)
+                > align_up(self.requested_until.load(Ordering::Relaxed))
+    }
+
+    /// Moves `ready_until` back to what appends have requested, and drops the later pages from the page cache. Returns
+    /// false if no burst has left such pages.
+    fn take_back_pages(&self) -> Result<bool, Refusal> {
+        if !self.has_pages_to_take_back() {
+            return Ok(false);
+        }
+        self.large_pieces_until.store(0, Ordering::Relaxed);
+        let to = self.ready_until.load(Ordering::Acquire);
+        let requested = || {
+            let requested_until = self.requested_until.load(Ordering::SeqCst);
+            align_up(requested_until.max(self.log.max_offset().get())).min(to)
+        };
+        self.ready_until.store(requested(), Ordering::SeqCst);
+        // An append may just have been allowed further pages. Any later one sees the lower limit.
+        let mut from = requested();
+        self.ready_until.store(from, Ordering::Release);
+        self.update_and_notify(|_| {});
+        while from < to
+            && let Some((file, _)) = self.file_for(from)
+        {
+            let end = to.min(file.end());
+            file.set_zeroed_to(file.zeroed_to().min(from));
+            file.open()
+                .map_err(refusal_of)?
+                .zero(file.position_of(from), (end - from) as u64)
+                .map_err(|error| page_refusal_of(&file, &error))?;
+            from = end;
+        }
+        Ok(true)
     }
 
     fn syncs_zeros(&self) -> bool {
@@ -584,6 +629,10 @@ impl Preallocator {
             // write, but page by page for page faults. On a virtual machine that must first get the memory from its
             // host, page faults cost ten times as much. Zeroing is safe, because no append writes beyond `ready_until`.
             write_zeros(&file, from, to, io::ZEROS_LEN)?;
+            // Pages that were zeroed before stay in their small pieces.
+            if self.log.is_sync_flush() && to > file.zeroed_to() {
+                self.large_pieces_until.store(to, Ordering::Relaxed);
+            }
             Populate::ForWriting
         };
         region

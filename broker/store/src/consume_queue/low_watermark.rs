@@ -48,7 +48,7 @@ impl ConsumeQueue {
     }
 
     /// The queue offset after the last message that starts below `log_offset`.
-    pub(crate) fn queue_offset_at_log_offset(&self, log_offset: i64) -> Result<i64, StoreError> {
+    pub fn queue_offset_at_log_offset(&self, log_offset: i64) -> Result<i64, StoreError> {
         Ok(self
             .search_from(self.min_offset(), log_offset)?
             .max(self.min_offset()))

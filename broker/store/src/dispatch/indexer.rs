@@ -91,7 +91,7 @@ impl Indexer {
             physical,
             "the index is damaged and is built again from the log: meanwhile queries by key miss messages"
         );
-        add(&self.log.check_counters.index_rebuilds, 1);
+        add(&self.log.counters.index_rebuilds, 1);
         let drop_result = self.index.drop_damaged(physical);
         let from = self.index.needed_from().max(self.log.min_offset().get());
         self.position.fetch_min(from, Ordering::AcqRel);

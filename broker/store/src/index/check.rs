@@ -16,6 +16,7 @@ use crate::error::StoreError;
 const ENTRIES_PER_READ: u32 = 1024;
 /// The number of a file's first entry. In a slot or a link, 0 means no entry.
 const FIRST_ENTRY: u32 = 1;
+const NO_HEADS: [u32; SLOTS_PER_PAGE] = [0; _];
 
 /// Whether an error means that a file is missing, or that a part of it cannot be read.
 pub(super) fn is_data_loss(error: &StoreError) -> bool {
@@ -138,8 +139,9 @@ pub(crate) struct ChainCheck {
     header: Header,
     next_entry: u32,
     next_slot_page: usize,
-    /// The newest entry of each slot, among those read so far.
-    heads: Vec<u32>,
+    /// The newest entry of each slot, among those read so far. All slots take 20 MB by default, so a page of them exists
+    /// only once an entry needs it.
+    heads: Vec<Option<Box<[u32; SLOTS_PER_PAGE]>>>,
 }
 
 impl ChainCheck {
@@ -151,7 +153,7 @@ impl ChainCheck {
     /// `read_bytes`.
     pub(crate) fn advance(&mut self, read_bytes: &mut u64) -> Result<ChainStatus, StoreError> {
         if self.heads.is_empty() {
-            self.heads = vec![0; self.file.geometry.slots as usize];
+            self.heads = vec![None; (self.file.geometry.slots as usize).div_ceil(SLOTS_PER_PAGE)];
         }
         let checked = match self.next_entry < self.header.next_entry {
             true => self.check_entries(read_bytes),
@@ -169,7 +171,9 @@ impl ChainCheck {
             .next_entry
             .min(self.next_entry + ENTRIES_PER_READ);
         for entry in self.file.entries(self.next_entry..end)? {
-            let head = &mut self.heads[self.file.geometry.slot_of(entry.key_hash) as usize];
+            let slot = self.file.geometry.slot_of(entry.key_hash) as usize;
+            let page = self.heads[slot / SLOTS_PER_PAGE].get_or_insert_with(|| Box::new(NO_HEADS));
+            let head = &mut page[slot % SLOTS_PER_PAGE];
             if u32::try_from(entry.previous) != Ok(*head) {
                 return Ok(ChainStatus::Broken);
             }
@@ -181,9 +185,12 @@ impl ChainCheck {
     }
 
     fn check_slots(&mut self, read_bytes: &mut u64) -> Result<ChainStatus, StoreError> {
-        let Some(heads) = self.heads.chunks(SLOTS_PER_PAGE).nth(self.next_slot_page) else {
+        let Some(page) = self.heads.get(self.next_slot_page) else {
             return Ok(ChainStatus::Intact);
         };
+        // The last page may reach beyond the slots.
+        let slots_left = self.file.geometry.slots as usize - self.next_slot_page * SLOTS_PER_PAGE;
+        let heads = &page.as_deref().unwrap_or(&NO_HEADS)[..slots_left.min(SLOTS_PER_PAGE)];
         let slots = self.file.slot_page(self.next_slot_page)?;
         self.next_slot_page += 1;
         *read_bytes += heads.len() as u64 * SLOT_LEN;

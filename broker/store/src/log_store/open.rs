@@ -134,6 +134,13 @@ fn recover(
         record_lost_start(disk, config, &epochs, lost)?;
         files = folders.load(shared_disk, file_size, &mut extended_files)?;
     }
+    if let (StopKind::Kill | StopKind::Crash, Some(flushed)) =
+        (last_run.stop, checkpoint.flushed_offset)
+    {
+        // The scan writes queue entries for records that may be only in the page cache. After a power cut, an entry
+        // without its record would look like the loss of synced messages.
+        sync_files_from(&files, flushed)?;
+    }
     let files = Arc::new(files);
     let ever_dispatched = PhysicalOffset(checkpoint.entered_offset.unwrap_or(0));
     let high_watermark = derived.largest_end().max(ever_dispatched);
@@ -458,14 +465,7 @@ fn truncate_files(
             .allocate(0, file.size as u64)
             .map_err(|error| StoreError::io(&file.path, "allocate", error))?;
     }
-    for file in kept
-        .iter()
-        .filter(|file| file.end() > report.scanned_from.get())
-    {
-        file.open()?
-            .sync_data()
-            .map_err(|error| StoreError::io(&file.path, "sync", error))?;
-    }
+    sync_files_from(&kept, report.scanned_from.get())?;
     let mut writable_file = None;
     if let Some(file) = file_with_room {
         let from = usize::try_from(file.position_of(end)).unwrap_or(0);
@@ -480,6 +480,15 @@ fn truncate_files(
             .map_err(|error| StoreError::io(folder, "sync", error))?;
     }
     Ok((kept, writable_file))
+}
+
+fn sync_files_from(files: &[Arc<LogFile>], offset: i64) -> Result<(), StoreError> {
+    for file in files.iter().filter(|file| file.end() > offset) {
+        file.open()?
+            .sync_data()
+            .map_err(|error| StoreError::io(&file.path, "sync", error))?;
+    }
+    Ok(())
 }
 
 fn log_report(report: &RecoveryReport) {

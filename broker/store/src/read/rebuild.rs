@@ -105,10 +105,7 @@ impl Reader {
     #[must_use]
     #[doc(hidden)]
     pub fn corrected_entries(&self) -> u64 {
-        self.log
-            .check_counters
-            .corrected_entries
-            .load(Ordering::Acquire)
+        self.log.counters.corrected_entries.load(Ordering::Acquire)
     }
 
     /// Reads the queue's entries at `offsets`. Only implausible entries (unwritten, out of order, or beyond the log's
@@ -440,7 +437,7 @@ impl Reader {
             .filter(|(stored, corrected)| stored != corrected)
             .count();
         if wrong > 0 && queue.replace(first, corrected, generation)? {
-            add(&self.log.check_counters.corrected_entries, wrong as u64);
+            add(&self.log.counters.corrected_entries, wrong as u64);
             tracing::warn!(
                 topic = queue.topic(),
                 queue = queue.queue_id(),

@@ -111,6 +111,7 @@ async fn by_default_a_full_disk_refuses_sends_and_loses_nothing() {
     // Without the default watermark, only the reserve for the journal's next snapshot would refuse sends. That is sized
     // by the last snapshot with any messages between its records, so it can shrink when the sends stop.
     let watermarks = [
+        "cleanFileForciblyEnable=true",
         "diskSpaceCleanForciblyRatio=50",
         "diskSpaceWarningLevelRatio=90",
     ];

@@ -1,8 +1,5 @@
 //! Which times are accepted, and when segments expire.
 
-use minimq_broker::BrokerConfig;
-use minimq_testkit::Keys;
-
 use super::super::journal::set_group;
 use super::*;
 
@@ -23,20 +20,7 @@ async fn without_an_archive_no_time_may_exceed_that_of_the_log() {
         "reserve.time of topic T",
     )
     .await;
-    refused(
-        &broker,
-        set_key("deadLetterReserveTime=73"),
-        "set archiveLocation",
-    )
-    .await;
-    let keys = Keys::broker(broker.folder.path()).with(["deadLetterReserveTime=73"]);
-    assert!(
-        keys.config::<BrokerConfig>()
-            .get()
-            .check()
-            .unwrap_err()
-            .contains("set archiveLocation")
-    );
+    done(&broker, set_key("deadLetterReserveTime=73")).await;
 
     // A key that is lowered for the next start cannot be refused like a request, so the broker keeps its log instead.
     send(&broker, 0..1).await;
@@ -91,22 +75,42 @@ async fn a_damaged_segment_is_reported_and_expires_like_any_other() {
     broker.stop().await;
 }
 
+/// Returns when the log no longer has the letter's first record.
+async fn make_dead_letter(broker: &Harness, number: i64) {
+    send(broker, number..number + 1).await;
+    let at = newest(broker, "T").await.start.to_string();
+    let back = Command::request(request::CONSUMER_SEND_MSG_BACK).with_ext("offset", &at);
+    done(
+        broker,
+        back.with_ext("group", "G").with_ext("delayLevel", "-1"),
+    )
+    .await;
+    leave_log(broker).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_an_archive_dead_letters_are_moved_until_their_time_is_over() {
+    let mut site = Site::new();
+    site.time.environment.archive = None;
+    let broker = site
+        .broker(&["archiveLocation=", "deadLetterReserveTime=100"])
+        .await;
+    done(&broker, set_group("G")).await;
+    make_dead_letter(&broker, 0).await;
+    site.pass_hours(99);
+    make_dead_letter(&broker, 1).await;
+    assert_eq!(numbers(&broker, "%DLQ%G").await, [0, 1]);
+    site.pass_hours(2);
+    leave_log(&broker).await;
+    assert_eq!(numbers(&broker, "%DLQ%G").await, [1]);
+    broker.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_key_keeps_all_dead_letters_even_if_a_later_start_lacks_it() {
     let site = Site::new();
     let broker = site.broker(&["deadLetterReserveTime=100"]).await;
     done(&broker, set_group("G")).await;
-    let make_dead_letter = async |broker: &Harness, number| {
-        send(broker, number..number + 1).await;
-        let at = newest(broker, "T").await.start.to_string();
-        let back = Command::request(request::CONSUMER_SEND_MSG_BACK).with_ext("offset", &at);
-        done(
-            broker,
-            back.with_ext("group", "G").with_ext("delayLevel", "-1"),
-        )
-        .await;
-        leave_log(broker).await;
-    };
     make_dead_letter(&broker, 0).await;
     let broker = broker.restart_as(&["deadLetterReserveTime=0"]).await;
     site.pass_hours(99);

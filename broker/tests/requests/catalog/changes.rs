@@ -239,7 +239,7 @@ async fn many_topics_take_few_commands_and_records() {
     site.write(&[("set/b", "{}")]).await;
     let mut list = TopicsToSet::default();
     list.topics
-        .extend((0..TOPICS).map(|number| TopicConfig::new(format!("T{number}")).into()));
+        .extend((0..TOPICS).map(|number| TopicConfig::new(format!("T{number}"))));
     let request = Command::request(request::UPDATE_AND_CREATE_TOPIC_LIST).with_ext(SETS_FIELD, "b");
     // Without optimisation this request computes for seconds, beside eleven other tests.
     let limit = Duration::from_secs(120);

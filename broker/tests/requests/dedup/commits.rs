@@ -1,13 +1,16 @@
 //! Transactions with one message: a commit delivers it, and does so once.
 
+use std::time::Duration;
+
 use minimq_protocol::Command;
 use minimq_protocol::header::{TRANSACTION_COMMIT, TRANSACTION_ROLLBACK};
 use minimq_protocol::name::TRANS_CHECK_MAX_TIME_TOPIC;
+use minimq_testkit::wait::until_async;
 
 use super::{assert_new, assert_repeat, set_attributes, start, with_field};
 use crate::requests::support::{Harness, TIMEOUT, new_client, send_request};
 use crate::requests::timers::{DAY, Time};
-use crate::requests::transactions::{GROUP, Half, arrived, end};
+use crate::requests::transactions::{GROUP, Half, end, max};
 
 /// An empty `dedup_id` is none.
 pub(super) fn half(key: &str, dedup_id: &str) -> Command {
@@ -21,7 +24,7 @@ pub(super) fn half(key: &str, dedup_id: &str) -> Command {
 }
 
 /// Ends a transaction on a connection of its own.
-async fn finish(broker: &Harness, sent: &Command, how: i32) {
+pub(super) async fn finish(broker: &Harness, sent: &Command, how: i32) {
     let request = with_field(end(&Half::of(sent), GROUP, how), "msgId", "");
     let (client, _) = new_client();
     let ended = client.call(&broker.addr, request, TIMEOUT).await.unwrap();
@@ -86,17 +89,21 @@ async fn a_transaction_that_was_given_up_frees_its_id() {
         &time,
         &[
             "transactionCheckInterval=100",
-            "timerMaxDelaySec=60",
-            "fileReservedTime=72",
+            "transactionCheckMax=1",
+            "transactionWaitForProducerMillis=0",
         ],
     )
     .await;
     set_attributes(&broker, "T", "+dedup.window=604800").await;
     assert_new(&broker, &half("A", "order")).await;
     time.manual.set_ms(time.start + 5 * DAY);
-    arrived(&broker, TRANS_CHECK_MAX_TIME_TOPIC, 0).await;
+    until_async("the broker to give up", async || {
+        time.manual.advance(Duration::from_millis(1));
+        max(&broker, TRANS_CHECK_MAX_TIME_TOPIC) > 0
+    })
+    .await;
     let second = assert_new(&broker, &half("B", "order")).await;
     finish(&broker, &second, TRANSACTION_COMMIT).await;
-    assert_eq!(time.at(5 * DAY, &broker).await, ["B"]);
+    assert_eq!(time.at(6 * DAY, &broker).await, ["B"]);
     broker.stop().await;
 }

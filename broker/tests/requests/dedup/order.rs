@@ -13,7 +13,10 @@ use crate::requests::timers::{Time, recall};
 use crate::requests::transactions::{GROUP, Half, end};
 
 /// Returns the answers in the order of the requests.
-async fn in_one_write<const N: usize>(broker: &Harness, requests: [Command; N]) -> [Command; N] {
+pub(super) async fn in_one_write<const N: usize>(
+    broker: &Harness,
+    requests: [Command; N],
+) -> [Command; N] {
     let mut wire = broker.connect().await;
     let mut frames = Vec::new();
     for (opaque, mut request) in (0..).zip(requests) {

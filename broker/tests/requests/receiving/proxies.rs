@@ -4,7 +4,7 @@ use minimq_protocol::header::{SDK_CLIENT, SDK_PASSED_ON, SDK_PEER};
 
 use super::*;
 
-fn of_client(request: Command) -> Command {
+pub(super) fn of_client(request: Command) -> Command {
     request
         .with_ext(SDK_PEER, "127.0.0.1:9")
         .with_ext(SDK_CLIENT, "worker")

@@ -13,9 +13,10 @@ use minimq_protocol::message::MessageView;
 use tokio::time::Instant;
 
 use crate::base::Refusal;
+use crate::clients::Contest;
 use crate::consume::filters::NoVerdict;
 use crate::selector::PullFilter;
-use crate::state::Step;
+use crate::state::{Blame, Step};
 
 use super::delivery::{Delivery, SelectedMessage};
 use super::due::TopicHash;
@@ -40,6 +41,8 @@ pub(super) struct SearchOutcome {
     pub(super) delivery: Delivery,
     /// Another search may find more at once.
     pub(super) has_more: bool,
+    /// A trial is due, and the consumer must first finish its other messages.
+    pub(super) is_consumer_busy: bool,
     /// If the deadline has ended the search: the index of the queue to search next.
     pub(super) resume_at: Option<usize>,
     /// Why some messages could not be examined. `NoServer`: no filter server answered, which ends the search.
@@ -60,6 +63,8 @@ pub(super) struct Search<'w> {
     worker: &'w GroupWorker,
     request: &'w ReceiveRequest,
     limits: SearchLimits,
+    /// Set if the request's filter may drop messages that other members want.
+    contest: Option<Contest>,
     outcome: SearchOutcome,
     selected_bytes: usize,
     started: Instant,
@@ -79,10 +84,17 @@ impl<'w> Search<'w> {
     ) -> Self {
         let mut outcome = SearchOutcome::default();
         outcome.delivery.is_in_order = limits.is_in_order;
+        let service = &worker.service;
+        let contest = service.clients.contest_of_receive(
+            (&worker.group, &worker.topic),
+            &request.reader,
+            service.clock.now_ms(),
+        );
         Self {
             worker,
             request,
             limits,
+            contest,
             outcome,
             selected_bytes: 0,
             started: Instant::now(),
@@ -110,14 +122,32 @@ impl<'w> Search<'w> {
                 break;
             }
         }
+        self.outcome.delivery.blame = self.blame();
         Ok(self.outcome)
+    }
+
+    fn blame(&self) -> Blame {
+        let delivery = &self.outcome.delivery;
+        match &delivery.selected[..] {
+            _ if delivery.is_trial && self.request.announces_trials => Blame::TrialPending,
+            _ if delivery.is_trial => Blame::Sole,
+            // A last attempt that happens to be alone needs no trial after it.
+            [only]
+                if i64::from(only.failures) + 1 >= self.limits.max_attempts
+                    && !self.worker.works_concurrently(self.request) =>
+            {
+                Blame::Sole
+            }
+            _ => Blame::Shared,
+        }
     }
 
     /// Fails only if no filter server answers. Other errors are recorded, because other messages may still be found.
     async fn search_queue(&mut self, queue_ref: QueueRef) -> Result<(), NoVerdict> {
         self.made_progress = false;
-        // Choose the order at random, so that neither redeliveries nor new messages starve.
-        let redeliveries_first = fastrand::bool();
+        // Choose the order at random, so that neither redeliveries nor new messages starve. A trial needs an answer of
+        // its own, so it must come first.
+        let redeliveries_first = fastrand::bool() || self.has_due_trial(queue_ref);
         for is_redelivery in [redeliveries_first, !redeliveries_first] {
             let result = if is_redelivery {
                 self.process_due_runs(queue_ref).await
@@ -137,7 +167,8 @@ impl<'w> Search<'w> {
 
     /// How many more messages fit into the answer.
     fn remaining_count(&self) -> usize {
-        if self.selected_bytes < MAX_ANSWER_BYTES {
+        let is_reserved_for_trial = self.outcome.delivery.is_trial || self.outcome.is_consumer_busy;
+        if self.selected_bytes < MAX_ANSWER_BYTES && !is_reserved_for_trial {
             self.limits
                 .max_count
                 .saturating_sub(self.outcome.delivery.selected.len())
@@ -151,7 +182,7 @@ impl<'w> Search<'w> {
     fn select(&mut self, queue: QueueRef, message: MessageView, attempts: u32, group_hash: u32) {
         self.made_progress = true;
         self.selected_bytes += message.size();
-        let failures = attempts.max(message.reconsume_times().max(0) as u32);
+        let failures = attempts.max(message.attempts_used().max(0) as u32);
         self.outcome.delivery.selected.push(SelectedMessage {
             queue,
             message,
@@ -179,9 +210,14 @@ impl<'w> Search<'w> {
             return Ok(None);
         }
         self.has_read = true;
+        // A read without a filter drops nothing.
+        let contest = self
+            .contest
+            .as_ref()
+            .filter(|_| !matches!(filter, PullFilter::All));
         let read = self
             .worker
-            .read(queue_ref, offset, max_count, filter, deadline)?;
+            .read(queue_ref, offset, max_count, (filter, contest), deadline)?;
         self.outcome.has_more |= read.is_none();
         Ok(read)
     }

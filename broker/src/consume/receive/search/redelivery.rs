@@ -1,5 +1,5 @@
 //! The part of a search that handles due messages. A message whose holder is still alive gets its invisible time
-//! renewed. Any other is redelivered, dead-lettered, dropped by the group's filter, or parked.
+//! renewed. Any other is redelivered, tried alone, dead-lettered, dropped by the group's filter, or parked.
 
 use std::ops::Range;
 
@@ -10,6 +10,7 @@ use crate::consume::receive::delivery::Precondition;
 use crate::consume::receive::due::{Due, due_retries};
 use crate::consume::receive::queue_ref::QueueRef;
 use crate::consume::receive::read::QueueRead;
+use crate::consume::receive::trials::Fate;
 use crate::selector::PullFilter;
 use crate::state::{PendingRun, Step};
 
@@ -43,6 +44,22 @@ impl Search<'_> {
         // More runs may be due. Ask for another search only after progress, to avoid a busy loop.
         self.outcome.has_more |= is_truncated && self.made_progress;
         Ok(())
+    }
+
+    pub(super) fn has_due_trial(&self, queue_ref: QueueRef) -> bool {
+        let due = self.due_runs(queue_ref, self.worker.service.clock.now_ms());
+        due.iter().any(|(_, run)| self.fate_of(*run) == Fate::Trial)
+    }
+
+    fn fate_of(&self, run: PendingRun) -> Fate {
+        // A request without order must not give up on a message that another one has received in order.
+        let max_attempts = if run.group_hash != 0 && !self.limits.is_in_order {
+            let group_limit = self.worker.settings().retry_limit(true);
+            i64::from(self.request.max_retries.unwrap_or(group_limit)) + 1
+        } else {
+            self.limits.max_attempts
+        };
+        Fate::of(run, max_attempts)
     }
 
     /// At most `remaining_count` due runs of a queue, each with its first offset.
@@ -84,7 +101,21 @@ impl Search<'_> {
         offsets: Range<i64>,
         run: PendingRun,
     ) -> Result<(), NoVerdict> {
-        let count = self.remaining_count().min(run.len as usize);
+        let fate = self.fate_of(run);
+        let count = match fate {
+            // The trial is left for a later answer.
+            Fate::Trial if !self.outcome.delivery.selected.is_empty() => return Ok(()),
+            Fate::Trial
+                if self
+                    .worker
+                    .must_finish_before_trial(self.request, run.due_ms) =>
+            {
+                self.outcome.is_consumer_busy = true;
+                return Ok(());
+            }
+            Fate::Trial => 1,
+            Fate::Redelivery | Fate::DeadLetter => self.remaining_count().min(run.len as usize),
+        };
         let Some(QueueRead { mut messages, next }) =
             self.read(queue_ref, offsets.start, count, &PullFilter::All)?
         else {
@@ -99,14 +130,21 @@ impl Search<'_> {
             self.plan_removal(queue_ref, Step::End(offset..offset + 1));
         }
         self.truncate_to_authorized(queue_ref, &mut messages)?;
-        if i64::from(run.attempts) >= self.limits.max_attempts.max(1) {
+        // A client acknowledges what its tags do not match, so such a message stays due for a member that wants it.
+        if let Some(contest) = self.contest.as_ref().filter(|_| !queue_ref.is_retry()) {
+            let count = messages.len();
+            messages.retain(|message| !contest.is_for_others(message.properties()));
+            if messages.is_empty() && count > 0 {
+                return Ok(());
+            }
+        }
+        if fate == Fate::DeadLetter {
             self.make_dead_letters(queue_ref, &mut messages, run);
         }
         // A message that was parked or waited for its turn may never have been delivered. Only such messages go through
         // the group's filter. A handler may have done half of its work on a delivered message, so a newer filter must
         // not drop it.
-        let was_delivered = run.delivered_ms != 0;
-        let verdicts = if was_delivered {
+        let verdicts = if run.was_delivered() {
             let keep_all = vec![true; count];
             self.with_verdicts(queue_ref, messages, keep_all)
         } else {
@@ -115,7 +153,10 @@ impl Search<'_> {
         for (message, verdict) in verdicts {
             let offsets = message.queue_offset()..message.queue_offset() + 1;
             match verdict {
-                Verdict::Kept => self.select(queue_ref, message, run.attempts, run.group_hash),
+                Verdict::Kept => {
+                    self.select(queue_ref, message, run.attempts, run.group_hash);
+                    self.outcome.delivery.is_trial = fate == Fate::Trial;
+                }
                 Verdict::Dropped => self.plan_removal(queue_ref, Step::End(offsets)),
                 Verdict::Parked(topic) => self.plan_removal(
                     queue_ref,
@@ -141,7 +182,7 @@ impl Search<'_> {
         // A retry may arrive with its `reconsume_times` already at the limit, and must still be delivered once.
         // `run.attempts` continues the count of `reconsume_times`, so it is greater only after a delivery.
         let is_exhausted = |message: &mut MessageView| {
-            i64::from(run.attempts) > message.reconsume_times().into()
+            i64::from(run.attempts) > message.attempts_used().into()
                 && worker.park_target(queue_ref, message).is_none()
         };
         for message in messages.extract_if(.., is_exhausted) {
