@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use minimq_filter_engine::internal::{Explained, instantiate};
 use minimq_filter_engine::{Deployment, FilterContext, FilterHash, Instance, InstanceError};
 use minimq_protocol::body::FilterStats;
 use parking_lot::Mutex;
@@ -112,7 +111,7 @@ impl ActiveFilter {
         &'s self,
         slot: &'s mut Option<Instance>,
         limit: Option<Duration>,
-    ) -> Result<Evaluator<'s>, Explained<InstanceError>> {
+    ) -> Result<Evaluator<'s>, InstanceError> {
         let module = match &self.code {
             FilterCode::Module(module) => module,
             FilterCode::Expression(expression) => return Ok(Evaluator::Expression(expression)),
@@ -127,7 +126,7 @@ impl ActiveFilter {
                     group: self.key.group.clone(),
                     class_name: self.class_name.clone(),
                 };
-                instantiate(module, context, self.deployment.clone())?
+                module.instantiate_in(context, self.deployment.clone())?
             }
         };
         let instance = slot.insert(instance);

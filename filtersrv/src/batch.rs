@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use minimq_filter_engine::internal::Explained;
 use minimq_filter_engine::{Instance, InstanceError};
 use minimq_protocol::internal::sql::MismatchCounter;
 use minimq_protocol::message::{MessageView, split_records};
@@ -348,11 +347,11 @@ fn handle_start_failure(
     filter: &ActiveFilter,
     progress: &mut BatchProgress<'_>,
     offset: i64,
-    refusal: &Explained<InstanceError>,
+    refusal: &InstanceError,
 ) -> BatchEnd {
     let reason = format!("the filter does not start: {refusal}");
     // Start the filter's backoff only if its own start failed, not if the server is at its instance limit.
-    if matches!(refusal.error, InstanceError::Start(_)) {
+    if matches!(refusal, InstanceError::Start(_)) {
         filter.start_backoff(Instant::now(), offset, &reason);
         progress.counts.error = Some(format!("queue offset {offset}: {reason}"));
     }

@@ -9,10 +9,10 @@ use minimq_common::acl::AccessControl;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_common::shutdown::Shutdown;
-use minimq_common::{logging, names, program, ready};
+use minimq_common::{listen, logging, names, program, ready};
 use minimq_remoting::cannot_listen;
 
-use crate::config::FiltersrvConfig;
+use crate::config::{FiltersrvConfig, check_broker};
 use crate::repository::Repository;
 use crate::server::FilterServer;
 
@@ -49,10 +49,9 @@ fn start(arguments: &Arguments) -> Result<(), String> {
     if has_printed_config {
         return Ok(());
     }
+    listen::explain(&config);
     if arguments.test {
-        return arguments
-            .options
-            .test(&config, || check_startup(&config.get()));
+        return arguments.options.test(&config, || check_startup(&config));
     }
     let _logging = logging::init(&config.get().logging, "filtersrv").map_err(error_text)?;
     arguments.options.announce_file();
@@ -62,7 +61,9 @@ fn start(arguments: &Arguments) -> Result<(), String> {
 }
 
 /// Implements `-t`: reports what would make startup fail, without starting or writing anything.
-fn check_startup(settings: &FiltersrvConfig) -> Result<(), String> {
+fn check_startup(config: &Config<FiltersrvConfig>) -> Result<(), String> {
+    check_broker(config)?;
+    let settings = &config.to_arc();
     settings
         .logging
         .folder
@@ -79,7 +80,7 @@ fn check_startup(settings: &FiltersrvConfig) -> Result<(), String> {
         .check()
         .and_then(|()| settings.client_tls().check())
         .map_err(error_text)?;
-    let addr = settings.listen_addr().map_err(error_text)?;
+    let addr = settings.listen_addr();
     program::check_address(addr).map_err(|error| error_text(cannot_listen(&addr, &error)))
 }
 

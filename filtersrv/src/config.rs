@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use minimq_common::acl::AclSettings;
 use minimq_common::acl::internal::{USERS_FILE, UserSettings};
-use minimq_common::config::{ByteSize, Invalid};
+use minimq_common::config::{ByteSize, Config, Invalid};
+use minimq_common::listen::{LOOPBACK, Listens, check_registries};
 use minimq_common::logging::LogConfig;
 use minimq_common::monitoring::MonitoringKeys;
 use minimq_common::{memory, tls};
@@ -24,12 +25,14 @@ minimq_common::config! {
         namesrv_addr: Option<String> = None, "namesrvAddr", important;
         /// The broker whose messages are filtered, host:port.
         connect_which_broker: String = "127.0.0.1:10911".into(), "connectWhichBroker", important;
-        /// Host name or address for consumers. Default: the address of this machine.
+        /// Host name or address for consumers. Default: bindAddress, or this machine's address if the server listens on
+        /// all.
         filter_server_ip: Option<String> = None, "filterServerIP", important;
         /// Port to listen on; 0 takes a free one.
         listen_port: u16 = 0, "listenPort", important;
-        /// Address to listen on.
-        bind_address: String = "0.0.0.0".into(), "bindAddress", important;
+        /// Address to listen on. The default is all addresses with access control, or if filterServerIP names an address
+        /// other than loopback.
+        bind_address: IpAddr = LOOPBACK, "bindAddress", important, derived(Listens::default_bind_ip);
         /// Whether consumers upload filters. false (repository mode): they name a module at filterClassRepertoryUrl.
         client_upload_filter_class_enable: bool = true, "clientUploadFilterClassEnable", important;
         /// Whether consumers may bring filters of their own, in either mode. false: only deployed filters run.
@@ -38,8 +41,8 @@ minimq_common::config! {
         filter_class_repertory_url: String = String::new(), "filterClassRepertoryUrl", important;
         /// Whether a module of the repository is accepted only if the file URL/NAME.wasm.sha256 contains its SHA-256.
         filter_class_repertory_hashes: bool = false, "filterClassRepertoryHashes";
-        /// Certificates of the authorities that may sign the repository's certificate, PEM. Default: the public
-        /// authorities.
+        /// Certificates of the authorities that may sign the repository's certificate, PEM. Default: the system's,
+        /// or Mozilla's if the system has none.
         filter_class_repertory_trust: Option<PathBuf> = None, "filterClassRepertoryTrustCertPath";
         /// Interval at which the repository is checked for new modules, ms.
         filter_class_repertory_interval: u64 = 60_000, "filterClassRepertoryInterval", range(10..=86_400_000);
@@ -103,8 +106,8 @@ minimq_common::config! {
         acl_file: PathBuf = "conf/plain_acl.yml".into(), "aclFile";
         /// Whether uploads and pulls must be signed by a user of ACL 2.0.
         authentication_enabled: bool = false, "authenticationEnabled";
-        /// Whether that user needs Sub on topic and group.
-        authorization_enabled: bool = false, "authorizationEnabled";
+        /// Whether that user needs Sub on topic and group. Default: authenticationEnabled.
+        authorization_enabled: bool = false, "authorizationEnabled", derived(|c| c.authentication_enabled);
         /// Folder with the broker's users.json. The filter server only reads that file, and follows its changes.
         users_folder: Option<PathBuf> = None, "authConfigPath";
         /// Access key with which this filter server signs its requests to the broker.
@@ -122,9 +125,9 @@ minimq_common::config! {
 
         /// TLS on the port: disabled, permissive or enforcing.
         tls_mode: String = "permissive".into(), "tls.server.mode";
-        /// Whether to use a certificate that is generated at each start, instead of the files below. With
-        /// tls.server.certPath the default is false.
-        tls_test_mode: bool = true, "tls.test.mode.enable", derived(|c| c.tls_cert.is_none());
+        /// Whether to use a certificate that is generated at each start, instead of the files below. Default: true,
+        /// unless tls.server.certPath is set.
+        tls_test_mode: Option<bool> = None, "tls.test.mode.enable";
         /// Whether clients have to send a certificate: none, optional or require.
         tls_client_auth: String = "none".into(), "tls.server.need.client.auth";
         /// Private key, PEM.
@@ -177,6 +180,29 @@ pub enum ErrorPolicy {
     Drop,
 }
 
+impl Listens for FiltersrvConfig {
+    const HOW_TO_OPEN: &'static str = "give it users (authenticationEnabled=true), or open it to anyone with \
+                                       filterServerIP=ADDRESS or bindAddress=0.0.0.0";
+
+    fn bind_ip(&self) -> IpAddr {
+        self.bind_address
+    }
+
+    fn checks_users(&self) -> bool {
+        self.acl_enable || self.authentication_enabled
+    }
+
+    fn own_hosts(&self) -> Vec<String> {
+        Vec::from_iter(self.filter_server_ip.clone())
+    }
+}
+
+/// Checks that the broker will not give a loopback address to consumers on other machines.
+pub(crate) fn check_broker(config: &Config<FiltersrvConfig>) -> Result<(), String> {
+    let broker = config.get().connect_which_broker.clone();
+    check_registries(config, "connectWhichBroker", &[broker])
+}
+
 #[doc(hidden)]
 impl FiltersrvConfig {
     /// Validates and normalizes the loaded keys, for [`Config::load_with`](minimq_common::config::Config::load_with).
@@ -184,7 +210,6 @@ impl FiltersrvConfig {
     /// # Errors
     /// The first value that is wrong.
     pub fn finish(config: &mut Self) -> Result<(), Invalid> {
-        config.bind_ip()?;
         config.error_policy()?;
         tls::check(config)?;
         config.user_settings()?;
@@ -224,26 +249,16 @@ impl FiltersrvConfig {
     }
 
     /// The address to listen on.
-    ///
-    /// # Errors
-    /// `bindAddress` is not an IP address.
-    pub fn listen_addr(&self) -> Result<SocketAddr, Invalid> {
-        Ok(SocketAddr::new(self.bind_ip()?, self.listen_port))
-    }
-
-    fn bind_ip(&self) -> Result<IpAddr, Invalid> {
-        let text = self.bind_address.trim();
-        text.trim_matches(['[', ']'])
-            .parse()
-            .map_err(|_| Invalid::new("bindAddress", "an IP address, as 127.0.0.1 or ::"))
+    pub fn listen_addr(&self) -> SocketAddr {
+        SocketAddr::new(self.bind_address, self.listen_port)
     }
 
     /// The address for consumers, if the server listens on `port`. The host is the configured one, else the bound
     /// address, else this machine's network address.
     pub fn advertised(&self, port: u16) -> String {
-        let host = match (&self.filter_server_ip, self.bind_ip()) {
+        let host = match (&self.filter_server_ip, self.bind_address) {
             (Some(host), _) => host.trim_matches(['[', ']']).to_owned(),
-            (None, Ok(ip)) if !ip.is_unspecified() => ip.to_string(),
+            (None, ip) if !ip.is_unspecified() => ip.to_string(),
             _ => minimq_remoting::address::own_ip().to_string(),
         };
         if host.contains(':') {

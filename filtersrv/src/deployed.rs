@@ -119,8 +119,8 @@ async fn load(state: &State, command: &Command) -> Result<Command, String> {
         let started = tokio::task::spawn_blocking(start)
             .await
             .map_err(error_text)?;
-        let filter = started.map_err(|failure| match failure.error {
-            InstanceError::Start(Failure::Guest(_)) => format!("{WRONG_PARAMETERS}: {failure}"),
+        let filter = started.map_err(|failure| match failure {
+            InstanceError::Start(Failure::Guest { .. }) => format!("{WRONG_PARAMETERS}: {failure}"),
             _ => format!("it does not start: {failure}"),
         })?;
         state.deployed.insert(attachment.id, filter);

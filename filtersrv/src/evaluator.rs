@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minimq_filter_engine::internal::{self as engine, Explained};
+use minimq_filter_engine::internal as engine;
 use minimq_filter_engine::{Batch, Failure, Filter, FilterHash};
 use minimq_protocol::internal::sql::{
     MismatchCounter, MismatchReport, UnreadableBody, WhereExpression,
@@ -66,14 +66,14 @@ impl FilterCode {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EvaluationError {
     #[error("{0}")]
-    Module(Explained<Failure>),
+    Module(Failure),
     #[error(transparent)]
     Body(#[from] UnreadableBody),
 }
 
 impl EvaluationError {
     pub(crate) fn is_timeout(&self) -> bool {
-        matches!(self, Self::Module(failure) if matches!(failure.error, Failure::TimedOut(_)))
+        matches!(self, Self::Module(Failure::TimedOut(_)))
     }
 }
 
@@ -90,7 +90,9 @@ impl Evaluator<'_> {
         mismatches: &mut MismatchCounter,
     ) -> Result<bool, EvaluationError> {
         match self {
-            Self::Module(batch) => engine::run(batch, message).map_err(EvaluationError::Module),
+            Self::Module(batch) => batch
+                .run_with_retry(message)
+                .map_err(EvaluationError::Module),
             Self::Expression(Expression { compiled, max_body }) => {
                 Ok(compiled.keeps(message, *max_body, mismatches)?)
             }

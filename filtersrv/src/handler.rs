@@ -11,7 +11,8 @@ use minimq_remoting::internal::source_of;
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
 use tokio_util::sync::CancellationToken;
 
-use crate::state::State;
+use crate::registration::Admission;
+use crate::state::{LACKS_ACCESS_CONTROL, State};
 use crate::{pull, upload};
 
 /// The request codes for which [`check_access`] checks the caller's rights. With access control, no other code is
@@ -40,15 +41,19 @@ impl Service for Handler {
         answers: &mut Answers<'_>,
     ) {
         let state = &self.0;
-        // If the broker has access control and this server has none, refuse clients that come through the gateway. They
-        // could otherwise read the broker's messages through this server's account.
+        let lacks_access_control = state.lacks_access_control();
+        // The statistics are still answered, without filters, because they tell `cluster health` of this problem.
+        if lacks_access_control && command.code != request::GET_FILTER_STATS {
+            return answers.refuse(command.id(), response::NO_PERMISSION, LACKS_ACCESS_CONTROL);
+        }
+        // This server may be relying on a firewall, which the gateway bypasses.
         let is_from_gateway = source_of(answers.connection()).gateway_client.is_some();
         if is_from_gateway
             && state.access.is_none()
-            && !state.registration.broker_allows_anonymous()
+            && state.registration.admission() != Admission::Anybody
         {
-            let remark = "unlike its broker, this filter server has no access control: turn that on, or use its inner \
-                          address";
+            let remark = "this filter server has no access control, and its broker may have: turn that on, or use its \
+                          inner address";
             return answers.refuse(command.id(), response::NO_PERMISSION, remark);
         }
         let rights = match check_access(state, &command, answers.connection()) {
@@ -68,8 +73,10 @@ impl Service for Handler {
                 // Show only filters whose group and topic the caller may read, because a filter's last error may quote
                 // a message.
                 stats.filters.retain(|filter| {
-                    rights
-                        .may_list(AccessLevel::Read.on_both(&filter.consumer_group, &filter.topic))
+                    !lacks_access_control
+                        && rights.may_list(
+                            AccessLevel::Read.on_both(&filter.consumer_group, &filter.topic),
+                        )
                 });
                 let mut answer =
                     Command::response_to(&command, response::SUCCESS).with_body(stats.to_wire());

@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use minimq_common::monitoring::{Monitored, Quantile, Series, Trouble, security_warnings};
+use minimq_common::monitoring::{Monitored, Quantile, Series, Trouble, tls_warning};
 use minimq_protocol::body::FilterStats;
 use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
 
-use crate::state::State;
+use crate::state::{LACKS_ACCESS_CONTROL, State};
 
 fn labels(filter: &FilterStats) -> [(&str, &str); 3] {
     [
@@ -39,7 +39,10 @@ impl Monitored for State {
         ] {
             problems.add(Impact::NotReady, kind, reason);
         }
-        problems.extend(security_warnings(access, &self.config.client_tls()));
+        // Only a warning, because deployed filters still run.
+        let refusal = self.lacks_access_control().then_some(LACKS_ACCESS_CONTROL);
+        problems.add(Impact::Warning, ProblemKind::Access, refusal);
+        problems.extend(tls_warning(&self.config.client_tls()));
         problems
     }
 

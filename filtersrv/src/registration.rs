@@ -4,12 +4,14 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use minimq_common::config::Config;
+use minimq_common::listen::is_confined;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
-    JUDGES, PullMessageRequest, RegisterFilterServerRequest, RegisterFilterServerResponse,
+    CONFINED, JUDGES, PullMessageRequest, RegisterFilterServerRequest, RegisterFilterServerResponse,
 };
-use minimq_protocol::internal::gateway::OPEN_ACCESS_FIELD;
+use minimq_protocol::internal::gateway::{CHECKS_ACCESS_FIELD, OPEN_ACCESS_FIELD};
 use minimq_protocol::name::{FILTERSRV_CONSUMER_GROUP, SELF_TEST_TOPIC};
 use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_remoting::{CallError, Client, Connection, Credentials, RequestSigner};
@@ -29,14 +31,35 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct BrokerIdentity {
     pub(crate) name: String,
     pub(crate) id: i64,
-    /// Whether the broker has declared that it accepts clients without an account.
-    allows_anonymous: bool,
+    admission: Admission,
+}
+
+/// Which clients the broker admits, as it has declared at the registration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Admission {
+    Anybody,
+    Accounts,
+    /// The broker has not answered yet, is RocketMQ's, or checks only certificates.
+    Unknown,
+}
+
+impl Admission {
+    fn of(answer: &Command) -> Self {
+        if answer.ext.contains(OPEN_ACCESS_FIELD) {
+            Self::Anybody
+        } else if answer.ext.contains(CHECKS_ACCESS_FIELD) {
+            Self::Accounts
+        } else {
+            Self::Unknown
+        }
+    }
 }
 
 pub(crate) struct Registration {
     broker_addr: String,
     /// The address at which consumers reach this server. Set when the port is bound, before `run`.
     address: OnceLock<String>,
+    is_confined: bool,
     interval: Duration,
     /// The client for registrations and for the broker's requests. Pulls use a separate connection.
     client: Client,
@@ -46,11 +69,13 @@ pub(crate) struct Registration {
 }
 
 impl Registration {
-    pub(crate) fn new(config: &FiltersrvConfig, client: Client) -> Self {
+    pub(crate) fn new(config: &Config<FiltersrvConfig>, client: Client) -> Self {
+        let settings = config.get();
         Self {
-            broker_addr: config.connect_which_broker.clone(),
+            broker_addr: settings.connect_which_broker.clone(),
             address: OnceLock::new(),
-            interval: Duration::from_millis(config.register_interval),
+            is_confined: is_confined(config),
+            interval: Duration::from_millis(settings.register_interval),
             client,
             identity: watch::Sender::new(None),
             failure: Mutex::new(Some("it has not answered".to_owned())),
@@ -62,11 +87,11 @@ impl Registration {
         let _ = self.address.set(address);
     }
 
-    pub(crate) fn broker_allows_anonymous(&self) -> bool {
+    pub(crate) fn admission(&self) -> Admission {
         self.identity
             .borrow()
             .as_ref()
-            .is_some_and(|broker| broker.allows_anonymous)
+            .map_or(Admission::Unknown, |broker| broker.admission)
     }
 
     pub(crate) fn address(&self) -> &str {
@@ -141,8 +166,11 @@ impl Registration {
             filter_server_addr: self.address(),
         };
         // `JUDGES` tells the broker that this server can run deployed filters.
-        let command = Command::request_with(request::REGISTER_FILTER_SERVER, &header)
+        let mut command = Command::request_with(request::REGISTER_FILTER_SERVER, &header)
             .with_ext(JUDGES, "true");
+        if self.is_confined {
+            command.ext.push(CONFINED, "true");
+        }
         let error_text = |error: CallError| error.to_string();
         let connection = self
             .client
@@ -165,7 +193,7 @@ impl Registration {
         let identity = BrokerIdentity {
             name: header.broker_name.to_owned(),
             id: header.broker_id,
-            allows_anonymous: answer.ext.contains(OPEN_ACCESS_FIELD),
+            admission: Admission::of(&answer),
         };
         Ok((connection, identity))
     }

@@ -49,10 +49,13 @@ impl Repository {
             reason = "rustls 0.23.48 deprecates ring for lacking post-quantum algorithms"
         )]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let mut tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider);
-        if let Some(path) = &config.filter_class_repertory_trust {
-            tls = tls.root_certs(RootCerts::new_with_certs(&certificates(path)?));
-        }
+        let roots = match &config.filter_class_repertory_trust {
+            Some(path) => RootCerts::from(certificates(path)?),
+            None => system_roots(),
+        };
+        let tls = TlsConfig::builder()
+            .unversioned_rustls_crypto_provider(provider)
+            .root_certs(roots);
         let agent = ureq::Agent::config_builder()
             .tls_config(tls.build())
             .timeout_connect(Some(STEP_TIMEOUT))
@@ -169,7 +172,7 @@ impl Repository {
         }
         let answer = request
             .call()
-            .map_err(|error| format!("GET {url}: {error}"))?;
+            .map_err(|error| format!("GET {url}: {error}{}", remedy(&error)))?;
         let header = |name| {
             answer
                 .headers()
@@ -238,6 +241,32 @@ impl Repository {
                 "{url} says {expected:.64}, but the module has {hash}"
             ))
         }
+    }
+}
+
+/// If the system has no CAs, as in the container image, falls back to Mozilla's.
+fn system_roots() -> RootCerts {
+    match &rustls_native_certs::load_native_certs().certs[..] {
+        [] => RootCerts::WebPki,
+        found => RootCerts::from(
+            found
+                .iter()
+                .map(|der| Certificate::from_der(der).to_owned()),
+        ),
+    }
+}
+
+/// What the operator can do about a failed request, to be appended to its error.
+fn remedy(error: &ureq::Error) -> &'static str {
+    let cause = match error {
+        ureq::Error::Io(error) => error.get_ref().and_then(|cause| cause.downcast_ref()),
+        _ => None,
+    };
+    match cause {
+        Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {
+            ": set filterClassRepertoryTrustCertPath to the repository's CA"
+        }
+        _ => "",
     }
 }
 

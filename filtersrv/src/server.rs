@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::batch::BatchRunner;
 use crate::compiler::Compiler;
-use crate::config::FiltersrvConfig;
+use crate::config::{FiltersrvConfig, check_broker};
 use crate::deployed::BrokerRequests;
 use crate::filter_registry::FilterRegistry;
 use crate::flow::{FlowControl, FlowLimits};
@@ -41,6 +41,9 @@ pub enum StartError {
     /// A setting is wrong.
     #[error("{0}")]
     Config(#[from] Invalid),
+    /// The server would listen on loopback, but its broker is on another machine.
+    #[error("{0}")]
+    Unreachable(String),
     /// The ACL file cannot be used.
     #[error("aclFile: {0}")]
     Accounts(#[from] AclFileError),
@@ -76,6 +79,7 @@ impl FilterServer {
     /// # Errors
     /// [`StartError`]. It is not an error if the broker cannot be reached.
     pub fn start(config: &Config<FiltersrvConfig>) -> Result<Running, StartError> {
+        check_broker(config).map_err(StartError::Unreachable)?;
         let settings = config.to_arc();
         let users = settings.user_settings()?;
         let access = if settings.acl_enable || users.is_some() {
@@ -97,6 +101,11 @@ impl FilterServer {
         };
         let requests = Arc::new(BrokerRequests::default());
         let registration_client = Client::with_requests(client_config(), requests.clone())?;
+        // A server that does not check its clients must not lend them its account.
+        let pull_client = Client::new(ClientConfig {
+            signer: signer(&settings).filter(|_| access.is_some()),
+            ..client_config()
+        })?;
         let to_usize =
             |size: minimq_common::config::ByteSize| usize::try_from(size.0).unwrap_or(usize::MAX);
         let limits = FlowLimits {
@@ -112,14 +121,14 @@ impl FilterServer {
             Some(Arc::new(Repository::new(&settings)?))
         };
         let state = Arc::new(State {
-            registration: Arc::new(Registration::new(&settings, registration_client)),
+            registration: Arc::new(Registration::new(config, registration_client)),
             batches: BatchRunner::new(settings.threads(), settings.error_policy()?, batch_timeout),
             registry: Mutex::new(FilterRegistry::new(settings.max_filters)),
             deployed: LoadedFilters::default(),
             uploaded: Notify::new(),
             upload_permits: Arc::new(Semaphore::new(upload::TOTAL_PERMITS)),
             flow: FlowControl::new(limits),
-            client: Client::new(client_config())?,
+            client: pull_client,
             class_registered: Notify::new(),
             stop: CancellationToken::new(),
             access,
@@ -129,7 +138,7 @@ impl FilterServer {
         });
         requests.set_state(&state);
         let server_config = ServerConfig {
-            addrs: vec![settings.listen_addr()?],
+            addrs: vec![settings.listen_addr()],
             limits: settings.limits(),
             tls: settings.tls(),
         };
@@ -279,12 +288,6 @@ impl Running {
     }
 
     fn warn_about_access_control(&self) {
-        let addr = self.local_addr();
-        if self.state.access.is_none() && !addr.ip().is_loopback() {
-            tracing::warn!(
-                "aclEnable=false: whoever reaches {addr} can upload filters and read every topic of the broker"
-            );
-        }
         if self
             .state
             .access

@@ -18,7 +18,10 @@ use crate::config::FiltersrvConfig;
 use crate::filter_registry::FilterRegistry;
 use crate::flow::FlowControl;
 use crate::loaded::LoadedFilters;
-use crate::registration::Registration;
+use crate::registration::{Admission, Registration};
+
+pub(crate) const LACKS_ACCESS_CONTROL: &str = "unlike its broker, this filter server has no access control, so it refuses \
+    uploads and pulls: set authenticationEnabled and authConfigPath there, or aclEnable and aclFile";
 
 pub(crate) struct State {
     pub(crate) config: Arc<FiltersrvConfig>,
@@ -43,6 +46,11 @@ pub(crate) struct State {
 }
 
 impl State {
+    /// Whether serving a client would give it what the broker keeps for its accounts.
+    pub(crate) fn lacks_access_control(&self) -> bool {
+        self.access.is_none() && self.registration.admission() == Admission::Accounts
+    }
+
     pub(crate) fn lacks_filter(&self, key: &FilterKey) -> bool {
         self.registry.lock().lacks_filter(key)
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::explained::describe_code;
+use crate::explained::describe_error;
 
 /// The subscription that a filter belongs to. The filter can read the group and the class name.
 #[derive(Debug, Clone, Default)]
@@ -31,9 +31,14 @@ pub enum InstanceError {
 /// replaced.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// The filter returned this error code.
-    #[error("the filter answered {}", describe_code(*.0))]
-    Guest(i32),
+    /// The filter returned an error.
+    #[error("the filter answered {}", describe_error(*.code, .text.as_deref()))]
+    Guest {
+        /// Its negative return value.
+        code: i32,
+        /// Its own explanation, as one line of bounded length.
+        text: Option<String>,
+    },
     /// The filter exceeded this time limit while starting or while processing a message.
     #[error("the filter took longer than {} ms", .0.as_millis())]
     TimedOut(Duration),

@@ -126,9 +126,9 @@ impl Engine {
             .any(|import| abi::reads_parameters(import.name()));
         let deployment = None;
         if let Err(start_error) = Instance::start(&filter, FilterContext::default(), deployment) {
-            match start_error.error {
+            match start_error {
                 // The test instance has no parameters, so a filter that reads them may rightly refuse to start.
-                InstanceError::Start(Failure::Guest(_) | Failure::Aborted(_))
+                InstanceError::Start(Failure::Guest { .. } | Failure::Aborted(_))
                     if uses_parameters => {}
                 InstanceError::TooMany(_) => {
                     return Err(CompileError::Busy(start_error.to_string()));

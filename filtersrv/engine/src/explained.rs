@@ -1,36 +1,18 @@
 //! Formats the errors that a filter reports: a negative return value, and optionally a text. The text is untrusted, so
-//! it is sanitized before it is attached to the engine's error.
-
-use std::fmt;
+//! it is sanitized.
 
 use crate::abi;
 
-/// An engine error, with the filter's explanation if it gave one. This is a wrapper because adding a field to the
-/// public error types would break their API.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Explained<E> {
-    /// What went wrong.
-    pub error: E,
-    pub(crate) text: Option<String>,
-}
-
-impl<E> From<E> for Explained<E> {
-    fn from(error: E) -> Self {
-        Self { error, text: None }
-    }
-}
-
-impl<E: fmt::Display> fmt::Display for Explained<E> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.text {
-            Some(text) => write!(f, "{}: {text}", self.error),
-            None => self.error.fmt(f),
-        }
+/// Describes a filter's error code, followed by its text if it gave one.
+pub(crate) fn describe_error(code: i32, text: Option<&str>) -> String {
+    match text {
+        Some(text) => format!("{}: {text}", describe_code(code)),
+        None => describe_code(code),
     }
 }
 
 /// Describes a filter's negative return value. For example, `NO_CODE - 7` becomes "its own error 7".
-pub(crate) fn describe_code(code: i32) -> String {
+fn describe_code(code: i32) -> String {
     match code {
         abi::NO_CODE => "its own error".to_owned(),
         _ if abi::CUSTOM_ERROR_CODES.contains(&code) => {

@@ -13,7 +13,6 @@ use crate::abi;
 use crate::budget::Reservation;
 use crate::context::{Failure, FilterContext, InstanceError};
 use crate::deployment::Deployment;
-use crate::explained::Explained;
 use crate::filter::Filter;
 use crate::host::Host;
 use crate::ticker::TickerGuard;
@@ -35,7 +34,7 @@ impl Instance {
         compiled: &Arc<Filter>,
         context: FilterContext,
         deployment: Option<Arc<Deployment>>,
-    ) -> Result<Self, Explained<InstanceError>> {
+    ) -> Result<Self, InstanceError> {
         let engine = &compiled.engine;
         let reservation = Reservation::acquire(&engine.budget)
             .ok_or_else(|| InstanceError::TooMany(engine.budget.max_instances()))?;
@@ -60,14 +59,8 @@ impl Instance {
         let _ticker_guard = engine.ticker.keep_ticking();
         let initialised = initialise(compiled, &mut store);
         store.data_mut().end_call();
-        let filter_export = initialised.map_err(|error| {
-            let host = store.data_mut();
-            let failure = classify_failure(&error, host);
-            Explained {
-                text: take_error_text(&failure, host),
-                error: InstanceError::Start(failure),
-            }
-        })?;
+        let filter_export = initialised
+            .map_err(|error| InstanceError::Start(classify_failure(&error, store.data_mut())))?;
         release_unallocated_memory(&mut store);
         let memory = store.data().limits.reservation.memory();
         Ok(Self {
@@ -162,7 +155,10 @@ impl<'i> Batch<'i> {
                 match result {
                     0 => Ok(false),
                     1.. => Ok(true),
-                    code => Err(Failure::Guest(code)),
+                    code => Err(Failure::Guest {
+                        code,
+                        text: host.error_text.take(),
+                    }),
                 }
             }
             Err(error) => {
@@ -175,7 +171,7 @@ impl<'i> Batch<'i> {
     /// As [`Batch::run`], but a message that exceeds the engine's time limit gets a second try on a new instance. The
     /// first try may have lost its time to collecting the garbage of earlier messages, or to a pause of the virtual
     /// machine.
-    pub(crate) fn run_with_retry(&mut self, message: &MessageView<Bytes>) -> Result<bool, Failure> {
+    pub fn run_with_retry(&mut self, message: &MessageView<Bytes>) -> Result<bool, Failure> {
         let verdict = self.run(message);
         let host = self.instance.store.data();
         // The engine's limit scales, and that of `batch_within` does not.
@@ -190,11 +186,6 @@ impl<'i> Batch<'i> {
         *self.instance = fresh;
         self.instance.set_time_limit(None);
         self.run(message)
-    }
-
-    pub(crate) fn explain(&mut self, error: Failure) -> Explained<Failure> {
-        let text = take_error_text(&error, self.instance.store.data_mut());
-        Explained { error, text }
     }
 
     /// As [`Instance::is_spent`].
@@ -216,7 +207,8 @@ fn initialise(compiled: &Filter, store: &mut Store<Host>) -> wasmtime::Result<Ty
     if let Some(init) = instance.get_func(&mut *store, abi::INIT) {
         let result = init.typed::<(), i32>(&*store)?.call(&mut *store, ())?;
         if result < 0 {
-            return Err(wasmtime::Error::new(Failure::Guest(result)));
+            let text = store.data_mut().error_text.take();
+            return Err(wasmtime::Error::new(Failure::Guest { code: result, text }));
         }
     }
     instance.get_typed_func(store, abi::FILTER)
@@ -229,12 +221,6 @@ fn release_unallocated_memory(store: &mut Store<Host>) {
         let size = memory.map_or(0, |memory| memory.data_size(&*store));
         store.data_mut().limits.reservation.shrink_to(size);
     }
-}
-
-/// The filter's error text applies only if the filter returned an error code, not if it trapped or timed out.
-fn take_error_text(failure: &Failure, host: &mut Host) -> Option<String> {
-    host.error_text
-        .take_if(|_| matches!(failure, Failure::Guest(_)))
 }
 
 fn classify_failure(error: &wasmtime::Error, host: &mut Host) -> Failure {
@@ -268,6 +254,6 @@ impl Filter {
         context: FilterContext,
         deployment: Option<Arc<Deployment>>,
     ) -> Result<Instance, InstanceError> {
-        Instance::start(self, context, deployment).map_err(|explained| explained.error)
+        Instance::start(self, context, deployment)
     }
 }

@@ -3,15 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use minimq_protocol::message::MessageView;
-
 use crate::compile_error::CompileError;
 use crate::config::EngineConfig;
-use crate::context::{Failure, FilterContext, InstanceError};
 use crate::deployment::Deployment;
-pub use crate::explained::Explained;
 use crate::filter::Filter;
-use crate::instance::{Batch, Instance};
 pub use crate::observer::{LogLine, Observer};
 use crate::{abi, module};
 
@@ -34,23 +29,6 @@ pub fn check(upload: &[u8]) -> Result<(), CompileError> {
 pub fn reads_bodies(filter: &Filter) -> bool {
     let mut imports = filter.instance_pre.module().imports();
     imports.any(|import| abi::reads_body(import.name()))
-}
-
-/// Like [`Filter::instantiate_in`], but an error also carries the filter's own explanation.
-pub fn instantiate(
-    filter: &Arc<Filter>,
-    context: FilterContext,
-    deployment: Option<Arc<Deployment>>,
-) -> Result<Instance, Explained<InstanceError>> {
-    Instance::start(filter, context, deployment)
-}
-
-/// Returns whether the filter keeps `message`. Unlike [`Batch::run`], retries once after a timeout, and an error also
-/// carries the filter's own explanation.
-pub fn run(batch: &mut Batch<'_>, message: &MessageView) -> Result<bool, Explained<Failure>> {
-    batch
-        .run_with_retry(message)
-        .map_err(|failure| batch.explain(failure))
 }
 
 /// Like [`Deployment::new`], for a test run: `observer` records the filter's log lines and the parameters that it

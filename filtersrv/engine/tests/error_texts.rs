@@ -1,6 +1,6 @@
 //! How a filter's own errors read.
 
-use minimq_filter_engine::{Failure, FilterContext, internal};
+use minimq_filter_engine::{Failure, FilterContext};
 
 use crate::filters::message;
 use crate::support::engine;
@@ -25,7 +25,9 @@ fn results<const N: usize>(text: &[u8], code: &str) -> [Result<bool, String>; N]
     let mut instance = filter.instantiate(FilterContext::default()).unwrap();
     std::array::from_fn(|_| {
         assert!(!instance.is_spent());
-        internal::run(&mut instance.batch(), &message(&[], b"", 0))
+        instance
+            .batch()
+            .run(&message(&[], b"", 0))
             .map_err(|failure| failure.to_string())
     })
 }
@@ -45,8 +47,23 @@ fn a_code_of_the_sdk_shows_as_its_author_wrote_it() {
         (-1_000_101, " -1000101"),
         (i32::MIN, " -2147483648"),
     ] {
-        assert_eq!(Failure::Guest(code).to_string(), own_error(shown));
+        assert_eq!(
+            Failure::Guest { code, text: None }.to_string(),
+            own_error(shown)
+        );
     }
+}
+
+#[test]
+fn a_failure_holds_the_filters_text() {
+    let function = r#"(func (export "filter") (result i32) (call $explain) i32.const -107)"#;
+    let filter = engine().compile(&module(b"no price", function)).unwrap();
+    let mut instance = filter.instantiate(FilterContext::default()).unwrap();
+    let text = Some("no price".to_owned());
+    assert_eq!(
+        instance.batch().run(&message(&[], b"", 0)),
+        Err(Failure::Guest { code: -107, text })
+    );
 }
 
 #[test]

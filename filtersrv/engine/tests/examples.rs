@@ -75,7 +75,7 @@ fn keeps_every_third_above_ten(path: &Path) {
     let mut run = |n: &str| batch.run(&message(&[("SequenceId", n)], b""));
     let kept: Vec<u32> = (0..100).filter(|n| run(&n.to_string()).unwrap()).collect();
     assert_eq!(kept, (12..100).step_by(3).collect::<Vec<_>>());
-    assert!(matches!(run("twelve"), Err(Failure::Guest(_))));
+    assert!(matches!(run("twelve"), Err(Failure::Guest { .. })));
     assert_eq!(batch.run(&message(&[], b"")), Ok(false));
 }
 

@@ -114,7 +114,13 @@ fn the_example_keeps_every_third_above_ten() {
     assert_eq!(kept, (12..100).step_by(3).collect::<Vec<_>>());
     assert!(!batch.run(&message(&[], b"x", 0)).unwrap());
     let not_a_number = message(&[("SequenceId", "twelve")], b"x", 0);
-    assert_eq!(batch.run(&not_a_number), Err(Failure::Guest(NOT_A_NUMBER)));
+    assert_eq!(
+        batch.run(&not_a_number),
+        Err(Failure::Guest {
+            code: NOT_A_NUMBER,
+            text: None
+        })
+    );
     assert!(
         !batch.is_spent(),
         "the guest's own error leaves the instance usable"
@@ -346,8 +352,10 @@ fn answer_of(
     let text = asks(function, &form, arguments, expected);
     let filter = engine().compile(text.as_bytes()).unwrap();
     match verdict(&filter, message) {
-        Err(Failure::Guest(-1000)) => panic!("{function} {arguments} wrote other bytes"),
-        Err(Failure::Guest(code)) => -100 - code,
+        Err(Failure::Guest { code: -1000, .. }) => {
+            panic!("{function} {arguments} wrote other bytes")
+        }
+        Err(Failure::Guest { code, .. }) => -100 - code,
         other => panic!("{other:?}"),
     }
 }
@@ -636,7 +644,10 @@ fn recursion_traps_and_memory_stays_within_its_limit() {
     let mut instance = filter.instantiate(context()).unwrap();
     assert_eq!(
         instance.batch().run(&m),
-        Err(Failure::Guest(-241)),
+        Err(Failure::Guest {
+            code: -241,
+            text: None
+        }),
         "pages of 64 KiB"
     );
     assert!(instance.memory() <= 16 << 20);

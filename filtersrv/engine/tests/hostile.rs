@@ -212,25 +212,50 @@ fn memory_and_table_grow_to_their_limits_and_no_further() {
              (loop (br_if 0 (i32.ne (memory.grow (i32.const 1)) (i32.const -1))))
              (i32.sub (i32.const 0) (memory.size))))"
     );
-    assert_eq!(verdict(&greedy), Err(Failure::Guest(-256)));
+    assert_eq!(
+        verdict(&greedy),
+        Err(Failure::Guest {
+            code: -256,
+            text: None
+        })
+    );
     // A refused `memory.grow` gives -1, so this filter returns -2.
     let grow = |by: &str| filter(&format!("(i32.sub (memory.grow {by}) (i32.const 1))"));
     for by in ["(i32.const -1)", "(i32.const 256)", "(i32.const 65536)"] {
-        assert_eq!(verdict(&grow(by)), Err(Failure::Guest(-2)), "{by}");
+        assert_eq!(
+            verdict(&grow(by)),
+            Err(Failure::Guest {
+                code: -2,
+                text: None
+            }),
+            "{by}"
+        );
     }
     let table = with(
         "(table $t 1 funcref) (func (export \"filter\") (result i32)
            (loop (br_if 0 (i32.ne (table.grow $t (ref.null func) (i32.const 1)) (i32.const -1))))
            (i32.sub (i32.const 0) (table.size $t)))",
     );
-    assert_eq!(verdict(&table), Err(Failure::Guest(-10_000)));
+    assert_eq!(
+        verdict(&table),
+        Err(Failure::Guest {
+            code: -10_000,
+            text: None
+        })
+    );
     // The same limit holds during `init`.
     let early = with(
         "(func (export \"init\") (result i32)
            (loop (br_if 0 (i32.ne (memory.grow (i32.const 1)) (i32.const -1)))) i32.const 0)
          (func (export \"filter\") (result i32) (i32.sub (i32.const 0) (memory.size)))",
     );
-    assert_eq!(verdict(&early), Err(Failure::Guest(-256)));
+    assert_eq!(
+        verdict(&early),
+        Err(Failure::Guest {
+            code: -256,
+            text: None
+        })
+    );
 }
 
 #[test]
@@ -287,7 +312,14 @@ fn very_long_names_and_endless_calls_are_answered() {
         )
     };
     let whole = asks("(call $p (i32.const 0) (i32.const 65536) (i32.const 0) (i32.const 65536))");
-    assert_eq!(verdict(&whole), Err(Failure::Guest(-1)), "absent");
+    assert_eq!(
+        verdict(&whole),
+        Err(Failure::Guest {
+            code: -1,
+            text: None
+        }),
+        "absent"
+    );
     let strict = Engine::new(EngineConfig::default()).unwrap();
     let timed_out = Err(Failure::TimedOut(std::time::Duration::from_millis(10)));
     let forever = asks(

@@ -90,22 +90,24 @@ async fn uploads_and_pulls_need_the_right_to_consume_the_topic_as_the_group() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_filter_server_signs_with_its_own_account() {
+async fn a_filter_server_without_access_control_signs_only_its_registration() {
     let signed = Arc::new(parking_lot::Mutex::new(Vec::new()));
     let seen = signed.clone();
     let key = SigningKey::new("87654321");
     let broker = FakeBroker::start_raw(move |command| {
         let signature = command.ext.get(SIGNATURE).unwrap_or_default();
-        seen.lock()
-            .push(key.verify(command.ext.iter(), &command.body, signature));
+        let is_signed = key.verify(command.ext.iter(), &command.body, signature);
+        let topic = command.ext.get("topic").map(str::to_owned);
+        seen.lock().push((command.code, topic, is_signed));
     });
     let server = filter_server(&broker.addr(), &["accessKey=filters", "secretKey=87654321"]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
     member.uploaded(SEQUENCE_ID).await;
     assert_eq!(member.pull(0).await.code, response::PULL_NOT_FOUND);
     let signed = signed.lock();
-    assert!(signed.len() >= 3, "registration, test of its rights, pull");
-    assert!(signed.iter().all(|holds| *holds));
+    assert!(signed.contains(&(request::REGISTER_FILTER_SERVER, None, true)));
+    let pull = |is_signed| (request::PULL_MESSAGE, Some("T".to_owned()), is_signed);
+    assert!(signed.contains(&pull(false)) && !signed.contains(&pull(true)));
 }
 
 #[tokio::test(flavor = "multi_thread")]

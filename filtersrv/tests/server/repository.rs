@@ -219,7 +219,7 @@ async fn over_https_the_repository_must_show_a_certificate_that_is_trusted() {
         .await;
     assert_eq!(pulled.code, response::SYSTEM_ERROR);
     assert!(
-        pulled.remark.to_lowercase().contains("certificate"),
+        pulled.remark.contains("filterClassRepertoryTrustCertPath"),
         "{}",
         pulled.remark
     );
