@@ -18,8 +18,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use minimq_client::{
-    Client, Credentials, Delivery, Filter, Message, Producer, PushConsumer, StartFrom,
-    TransactionState,
+    Client, Credentials, Delivery, Error, Filter, Message, Producer, PushConsumer, TransactionState,
 };
 use serde::{Deserialize, Serialize};
 
@@ -72,6 +71,10 @@ impl Database {
         })
     }
 
+    fn has_charged(&self, order: &Order) -> bool {
+        self.tables().charged.contains(&order.number)
+    }
+
     /// The checker. It stores a rollback, so that a slow local transaction cannot commit afterwards.
     fn check(&self, message_id: String) -> TransactionState {
         *self
@@ -102,7 +105,6 @@ impl Service {
         let shipping = client
             .push_consumer("shipping")
             .subscribe(TOPIC, Filter::wasm(PARCELS))
-            .start_from(StartFrom::Beginning)
             .run(move |message| ship(for_handler.clone(), message))
             .await?;
         shipping.ready().await?;
@@ -124,10 +126,17 @@ impl Service {
                 .send_in_transaction(message.clone(), async |receipt| {
                     self.database.charge(order, receipt.id)
                 });
-            // Only a commit has charged the customer, so the other cases are safe to repeat.
+            // A rollback or a retryable error has charged nothing, so it is safe to repeat.
             match sending.await {
                 Ok((_, TransactionState::Commit)) => return Ok(()),
                 Ok((_, state)) => eprintln!("order {}: {state:?}", order.number),
+                // The checker will tell the broker what the database says.
+                Err(Error::TransactionLeftOpen { .. }) if self.database.has_charged(order) => {
+                    return Ok(());
+                }
+                Err(error @ Error::TransactionLeftOpen { .. }) => {
+                    eprintln!("order {}: {error}", order.number)
+                }
                 Err(error) if error.is_retryable() => eprintln!("order {}: {error}", order.number),
                 Err(error) => return Err(error.into()),
             }

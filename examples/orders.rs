@@ -8,9 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use minimq_client::{
-    Client, Delivery, Filter, Message, OrderedOutcome, Producer, PushConsumer, StartFrom,
-};
+use minimq_client::{Client, Delivery, Filter, Message, OrderedOutcome, Producer, PushConsumer};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -42,7 +40,7 @@ struct Shop {
 
 impl Shop {
     async fn open(client: &Client, time_to_pay: Duration) -> Result<Self> {
-        let producer = client.producer("shop").strict_order(true).build().await?;
+        let producer = client.producer("shop").build().await?;
         Ok(Self {
             producer,
             time_to_pay,
@@ -92,12 +90,12 @@ async fn book_payment(message: &Delivery) -> Result<()> {
 
 /// A message may come twice, so handling it again must do no harm.
 async fn handle(orders: Arc<Orders>, message: Delivery) -> Result<OrderedOutcome> {
-    // A body that cannot be decoded becomes a dead letter at once.
+    // A body that cannot be decoded is retried like any other failure, so that no later event overtakes it.
     let Event { order, step } = message.json()?;
     match step {
         Step::Paid { cents: 0 } => {
             message.explain("a payment of nothing");
-            return Ok(OrderedOutcome::reject());
+            return Ok(OrderedOutcome::Reject);
         }
         // After an error the queue pauses, and the message comes again.
         Step::Paid { .. } => book_payment(&message).await?,
@@ -113,7 +111,6 @@ async fn serve(client: &Client, orders: Arc<Orders>) -> Result<PushConsumer> {
     let consumer = client
         .push_consumer(GROUP)
         .subscribe(TOPIC, Filter::all())
-        .start_from(StartFrom::Beginning)
         .suspend_for(Duration::from_millis(200))
         // Then the message becomes a dead letter, with the text of the last error, and its queue goes on.
         .max_retries(5);
@@ -190,7 +187,6 @@ mod tests {
             .pull_consumer("operator")
             .subscribe(format!("%DLQ%{GROUP}"), Filter::all());
         let dead = dead
-            .start_from(StartFrom::Beginning)
             .rebalance_every(Duration::from_millis(100))
             .start()
             .await?;
@@ -208,7 +204,8 @@ mod tests {
             reasons[0] == "a payment of nothing" && reasons[1].contains("Event in JSON"),
             "{reasons:?}"
         );
-        assert_eq!(consumer.figures().await.failed, 3);
+        // Six attempts at the body that is no JSON, the rejected payment, and the first attempt at the other one.
+        assert_eq!(consumer.figures().await.failed, 8);
         client.shutdown().await;
         Ok(())
     }

@@ -9,7 +9,7 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
-use minimq_client::{Delivery, Filter, PushConsumer, StartFrom};
+use minimq_client::{Delivery, Filter, PushConsumer};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
@@ -26,7 +26,6 @@ async fn main() -> anyhow::Result<()> {
     let consumer = client
         .push_consumer("payment-service")
         .subscribe("Payments", Filter::all())
-        .start_from(StartFrom::Beginning)
         .run(book)
         .await?;
 

@@ -45,7 +45,7 @@ async fn main() -> anyhow::Result<()> {
     let consumer = client
         .pull_consumer(common::own("batch-consumer"))
         .subscribe(&topic, Filter::all());
-    let consumer = consumer.start_from(common::START).start().await?;
+    let consumer = consumer.start().await?;
     let mut bodies = std::collections::BTreeSet::new();
     while bodies.len() < 1000 {
         let polled = consumer.poll(Duration::from_secs(20)).await?;

@@ -13,8 +13,7 @@ fn main() -> anyhow::Result<()> {
         producer.send(Message::new(&topic, format!("order {n}")))?;
     }
     let consumer = client.consumer(common::own("blocking-consumer"), |settings| {
-        let settings = settings.subscribe(&topic, Filter::all());
-        settings.start_from(common::START)
+        settings.subscribe(&topic, Filter::all())
     })?;
     for message in consumer.iter().take(5) {
         let message = message?;

@@ -31,7 +31,7 @@ async fn main() -> anyhow::Result<()> {
             .push_consumer(&group)
             .subscribe(&topic, Filter::all())
             .broadcast(true)
-            .start_from(common::START);
+            .start_from(minimq_client::StartFrom::Beginning);
         let consumer = consumer
             .run(move |message| {
                 println!("member {member}: {:?}", message.body());
@@ -47,7 +47,7 @@ async fn main() -> anyhow::Result<()> {
     })
     .await?;
     for (client, consumer) in members {
-        consumer.shutdown().await;
+        consumer.stop().await?;
         client.shutdown().await;
     }
     producing.shutdown().await;

@@ -17,7 +17,7 @@ async fn main() -> anyhow::Result<()> {
     let consumer = client
         .pull_consumer(common::own("delay-consumer"))
         .subscribe(&topic, Filter::all());
-    let consumer = consumer.start_from(common::START).start().await?;
+    let consumer = consumer.start().await?;
     let mut messages = consumer.messages();
     for expected in ["at once", "a second later"] {
         let Some(message) = messages.next().await else {

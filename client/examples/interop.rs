@@ -42,8 +42,7 @@ async fn consume(client: &Client, topic: &str, tags: &str) -> Result<(PushConsum
     let log = inbox.clone();
     let consumer = client
         .push_consumer(common::own("GPair"))
-        .subscribe(topic, Filter::tags(tags))
-        .start_from(common::START);
+        .subscribe(topic, Filter::tags(tags));
     let consumer = consumer
         .run(move |message: Delivery| {
             let n = message.property("n").and_then(|n| n.parse().ok());
@@ -69,8 +68,8 @@ async fn receive(client: &Client, topic: &str) -> Result<()> {
         arrived(&all) == COUNT && arrived(&some) == wanted
     })
     .await?;
-    everything.shutdown().await;
-    tagged.shutdown().await;
+    everything.stop().await?;
+    tagged.stop().await?;
     let (all, some) = (
         all.lock().unwrap_or_else(PoisonError::into_inner),
         some.lock().unwrap_or_else(PoisonError::into_inner),

@@ -20,8 +20,7 @@ async fn main() -> anyhow::Result<()> {
     }
     let consumer = client
         .pull_consumer(common::own("polled-consumer"))
-        .assign([queue.clone()])
-        .start_from(common::START);
+        .assign([queue.clone()]);
     let consumer = consumer.auto_commit(false).max_polled(4).start().await?;
 
     let first = consumer.poll(Duration::from_secs(20)).await?;

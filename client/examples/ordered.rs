@@ -12,9 +12,7 @@ use minimq_client::{Filter, Message, OrderedOutcome};
 async fn main() -> anyhow::Result<()> {
     let client = common::client().await?;
     let topic = common::own("ordered");
-    let producer = client.producer("ordered-producer");
-    // A key stays in its queue even while that queue's broker is away.
-    let producer = producer.strict_order(true).build().await?;
+    let producer = client.producer("ordered-producer").build().await?;
     for step in ["created", "paid", "shipped"] {
         for order in 1..=4 {
             let key = format!("order-{order}");
@@ -28,8 +26,7 @@ async fn main() -> anyhow::Result<()> {
     let log = seen.clone();
     let consumer = client
         .push_consumer(common::own("ordered-consumer"))
-        .subscribe(&topic, Filter::all())
-        .start_from(common::START);
+        .subscribe(&topic, Filter::all());
     let consumer = consumer
         .run_ordered(move |message| {
             let log = log.clone();
@@ -57,7 +54,7 @@ async fn main() -> anyhow::Result<()> {
             .sum::<usize>()
     };
     common::wait_for("all steps are seen", || count() == 12).await?;
-    consumer.shutdown().await;
+    consumer.stop().await?;
     client.shutdown().await;
     let seen = seen.lock().expect("no handler panics");
     anyhow::ensure!(

@@ -25,8 +25,7 @@ async fn main() -> anyhow::Result<()> {
     let counter = received.clone();
     let consumer = client
         .push_consumer(common::own("quickstart-consumer"))
-        .subscribe(&topic, Filter::all())
-        .start_from(common::START);
+        .subscribe(&topic, Filter::all());
     let consumer = consumer
         .run(move |message| {
             println!(
@@ -43,7 +42,7 @@ async fn main() -> anyhow::Result<()> {
         received.load(Ordering::Relaxed) == 1
     })
     .await?;
-    consumer.shutdown().await;
+    consumer.stop().await?;
     client.shutdown().await;
     Ok(())
 }

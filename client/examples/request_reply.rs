@@ -14,8 +14,7 @@ async fn main() -> anyhow::Result<()> {
     let producer = answering.producer("answers-producer").build().await?;
     let consumer = answering
         .push_consumer(common::own("questions-consumer"))
-        .subscribe(&topic, Filter::all())
-        .start_from(common::START);
+        .subscribe(&topic, Filter::all());
     let consumer = consumer
         .run(move |question| {
             let producer = producer.clone();
@@ -35,7 +34,7 @@ async fn main() -> anyhow::Result<()> {
         .await?;
     println!("answer: {:?}", reply.body());
     anyhow::ensure!(reply.body() == "HOW ARE YOU?");
-    consumer.shutdown().await;
+    consumer.stop().await?;
     asking.shutdown().await;
     answering.shutdown().await;
     Ok(())

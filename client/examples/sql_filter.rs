@@ -19,7 +19,7 @@ async fn main() -> anyhow::Result<()> {
     let consumer = client
         .pull_consumer(common::own("prices-consumer"))
         .subscribe(&topic, Filter::sql("price > 15"));
-    let consumer = consumer.start_from(common::START).start().await?;
+    let consumer = consumer.start().await?;
     let mut count = 0;
     while count < 5 {
         let polled = consumer.poll(Duration::from_secs(20)).await?;

@@ -15,7 +15,7 @@ async fn main() -> anyhow::Result<()> {
     let consumer = client
         .pull_consumer(common::own("stream-consumer"))
         .subscribe(&topic, Filter::all());
-    let consumer = consumer.start_from(common::START).start().await?;
+    let consumer = consumer.start().await?;
     let mut bodies: Vec<String> = consumer
         .messages()
         .take(20)

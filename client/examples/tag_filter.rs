@@ -20,7 +20,7 @@ async fn main() -> anyhow::Result<()> {
     let consumer = client
         .pull_consumer(common::own("tags-consumer"))
         .subscribe(&topic, Filter::tags("red || blue"));
-    let consumer = consumer.start_from(common::START).start().await?;
+    let consumer = consumer.start().await?;
     let mut count = 0;
     while count < 6 {
         let polled = consumer.poll(Duration::from_secs(20)).await?;

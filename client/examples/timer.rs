@@ -26,7 +26,7 @@ async fn main() -> anyhow::Result<()> {
     let consumer = client
         .pull_consumer(common::own("timer-consumer"))
         .subscribe(&topic, Filter::all());
-    let consumer = consumer.start_from(common::START).start().await?;
+    let consumer = consumer.start().await?;
     let message = consumer
         .messages()
         .next()

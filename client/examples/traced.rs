@@ -47,13 +47,13 @@ async fn main() -> anyhow::Result<()> {
     let consumer = client
         .push_consumer(common::own("traced-consumer"))
         .subscribe(&topic, Filter::all());
-    let consumer = consumer.start_from(common::START).hook(TraceContext);
+    let consumer = consumer.hook(TraceContext);
     let consumer = consumer
         .run(|_| async { tracing::info_span!("charge").in_scope(|| ()) })
         .await?;
     let spans = || exporter.0.lock().expect("nothing panics").clone();
     common::wait_for("three spans have ended", || spans().len() == 3).await?;
-    consumer.shutdown().await;
+    consumer.stop().await?;
     client.shutdown().await;
 
     let spans = spans();

@@ -39,8 +39,7 @@ async fn main() -> anyhow::Result<()> {
     let log = seen.clone();
     let consumer = client
         .push_consumer(common::own("transaction-consumer"))
-        .subscribe(&topic, Filter::all())
-        .start_from(common::START);
+        .subscribe(&topic, Filter::all());
     let consumer = consumer
         .run(move |message| {
             log.lock()
@@ -53,7 +52,7 @@ async fn main() -> anyhow::Result<()> {
         seen.lock().expect("no handler panics").len() >= 2
     })
     .await?;
-    consumer.shutdown().await;
+    consumer.stop().await?;
     let mut seen = seen.lock().expect("no handler panics").clone();
     seen.sort();
     anyhow::ensure!(

@@ -31,8 +31,7 @@ async fn main() -> anyhow::Result<()> {
     let counters = (even.clone(), odd.clone());
     let consumer = client
         .push_consumer(common::own("lengths-consumer"))
-        .subscribe(&topic, Filter::wasm(EVEN_LENGTH))
-        .start_from(common::START);
+        .subscribe(&topic, Filter::wasm(EVEN_LENGTH));
     let consumer = consumer
         .run(move |message| {
             println!("length {}", message.body().len());
@@ -54,7 +53,7 @@ async fn main() -> anyhow::Result<()> {
         odd.load(Ordering::Relaxed) == 0,
         "the filter let odd lengths through"
     );
-    consumer.shutdown().await;
+    consumer.stop().await?;
     client.shutdown().await;
     Ok(())
 }

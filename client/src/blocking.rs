@@ -29,10 +29,12 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::sync::oneshot;
 
-use crate::{
-    ClientBuilder, ConsumerEvent, ConsumerStatus, Error, Message, ProducerBuilder, PullConsumer,
-    PullConsumerBuilder, Received, Result, SendReceipt,
-};
+use crate::client::ClientBuilder;
+use crate::consumer::{ConsumerEvent, ConsumerStatus, PullConsumer, PullConsumerBuilder, Received};
+use crate::error::{Error, Result};
+use crate::message::Message;
+use crate::producer::ProducerBuilder;
+use crate::receipt::SendReceipt;
 
 /// A tokio runtime on a dedicated thread. Both end when this is dropped.
 #[derive(Debug)]
@@ -99,7 +101,7 @@ impl BackgroundRuntime {
 
 #[derive(Debug)]
 struct Shared {
-    client: crate::Client,
+    client: crate::client::Client,
     background: BackgroundRuntime,
 }
 
@@ -120,7 +122,7 @@ impl Client {
     /// A client with the default settings. `name_servers` lists `host:port`, joined by `;`. If it is empty, the
     /// environment variable `NAMESRV_ADDR` is used.
     pub fn connect(name_servers: impl Into<String>) -> Result<Self> {
-        Self::new(crate::Client::builder().name_servers(name_servers))
+        Self::new(crate::client::Client::builder().name_servers(name_servers))
     }
 
     /// A client with these settings.
@@ -168,12 +170,12 @@ impl Client {
 /// The blocking form of [`crate::Producer`]. Threads can share it.
 #[derive(Debug)]
 pub struct Producer {
-    producer: crate::Producer,
+    producer: crate::producer::Producer,
     shared: Arc<Shared>,
 }
 
 impl Producer {
-    /// Sends a message and waits until a broker has stored it.
+    /// Sends a message and waits until a broker has confirmed it, as [`crate::Producer::send`] does.
     pub fn send(&self, message: Message) -> Result<SendReceipt> {
         let producer = self.producer.clone();
         let sent = async move { producer.send(message).await };
@@ -237,8 +239,7 @@ impl Consumer {
         })
     }
 
-    /// Like [`shutdown`](Self::shutdown), but fails with [`Error::CommitLost`] if acknowledged messages could not be
-    /// committed.
+    /// As [`PullConsumer::stop`]. Ends the iteration in other threads.
     pub fn stop(&self) -> Result<()> {
         let consumer = self.consumer.clone();
         self.shared
@@ -246,7 +247,7 @@ impl Consumer {
             .run(async move { consumer.stop().await })
     }
 
-    /// The next message, or `None` if none comes in time. After a shutdown it returns [`Error::Closed`].
+    /// The next message, or `None` if none comes in time. After a stop it returns [`Error::Closed`].
     pub fn next_within(&self, timeout: Duration) -> Result<Option<Received>> {
         let mut messages = self.consumer.messages();
         self.shared.background.run(async move {
@@ -257,7 +258,7 @@ impl Consumer {
         })
     }
 
-    /// Waits for one message after another. Ends after [`shutdown`](Self::shutdown).
+    /// Waits for one message after another. Ends after [`stop`](Self::stop).
     pub fn iter(&self) -> Messages<'_> {
         Messages(self)
     }
@@ -269,19 +270,12 @@ impl Consumer {
         let committed = async move { consumer.commit().await };
         self.shared.background.run(committed)
     }
-
-    /// Commits what was acknowledged and leaves the group, as dropping the consumer does. Ends the iteration in other
-    /// threads.
-    pub fn shutdown(&self) {
-        let consumer = self.consumer.clone();
-        let shutdown = async move { consumer.shutdown().await };
-        self.shared.background.run_shutdown(shutdown);
-    }
 }
 
 impl Drop for Consumer {
     fn drop(&mut self) {
-        self.shutdown();
+        // The consumer logs a lost commit itself.
+        _ = self.stop();
     }
 }
 

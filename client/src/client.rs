@@ -9,18 +9,18 @@ use minimq_remoting::internal::set_opener;
 use minimq_remoting::{Client as Remoting, ClientConfig, ClientTls, Credentials};
 
 use crate::admin::Admin;
-use crate::consumer::{PullConsumerBuilder, PushConsumerBuilder};
-use crate::core::Core;
-use crate::credentials::CredentialsSource;
-use crate::dialling::Dialler;
-use crate::endpoint::{ENDPOINT, fetch_endpoint};
+use crate::connection::core::Core;
+use crate::connection::dialling::Dialler;
+use crate::connection::requests::BrokerRequests;
+use crate::consumer::{PullConsumerBuilder, PushConsumerBuilder, ReceiverBuilder};
 use crate::error::{Error, Result};
-use crate::name_servers::NameServers;
 use crate::producer::ProducerBuilder;
-use crate::random;
-use crate::requests::BrokerRequests;
+use crate::routes::endpoint::{ENDPOINT, fetch_endpoint};
+use crate::routes::name_servers::NameServers;
 use crate::settings::Settings;
-use crate::time_limits;
+use crate::settings::credentials::CredentialsSource;
+use crate::settings::time_limits;
+use crate::system::random;
 
 /// The upper limit of `ClientBuilder::max_silence`. TCP keepalive probes are sent after half of that time, and Linux
 /// limits their interval to 32,767 s.
@@ -146,8 +146,6 @@ impl ClientBuilder {
     pub fn tls_ca(self, authorities: impl Into<PathBuf>) -> Self {
         self.tls(ClientTls {
             enable: true,
-            test_mode: false,
-            auth_server: true,
             trust_cert_path: Some(authorities.into()),
             ..ClientTls::default()
         })
@@ -368,8 +366,8 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn receiver(&self, group: impl Into<String>) -> crate::ReceiverBuilder {
-        crate::ReceiverBuilder::new(self.core.clone(), group.into())
+    pub fn receiver(&self, group: impl Into<String>) -> ReceiverBuilder {
+        ReceiverBuilder::new(self.core.clone(), group.into())
     }
 
     /// Administration of the cluster.
@@ -421,7 +419,7 @@ impl Client {
     }
 
     /// The current queues of a topic, from a name server.
-    pub async fn route(&self, topic: &str) -> Result<crate::route::Route> {
+    pub async fn route(&self, topic: &str) -> Result<crate::routes::route::Route> {
         self.core.fetch_route(&self.core.add_namespace(topic)).await
     }
 
@@ -449,6 +447,9 @@ impl std::fmt::Debug for Client {
             .finish_non_exhaustive()
     }
 }
+
+#[cfg(test)]
+mod missing_features;
 
 #[cfg(test)]
 mod tests {

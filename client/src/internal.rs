@@ -9,5 +9,6 @@ pub use crate::admin::locate::{FilterTrial, locate_at, take_message, try_attache
 pub use crate::admin::store_hosts::registered_broker_of;
 pub use crate::admin::usage::{clients, group_lags, topic_usage};
 pub use crate::client::builder_inside_server;
-pub use crate::dialling::WRONG_BROKER;
+pub use crate::connection::dialling::WRONG_BROKER;
 pub use crate::error::LONE_NAME_SERVER;
+pub use crate::producer::MessageCopy;

@@ -79,20 +79,21 @@
 //! |---|---|---|
 //! | connect | [`Client::connect`] | [`Client::builder`]: [TLS and a user](ClientBuilder::credentials) |
 //! | create a topic | [`Client::create_topic`] | [`Admin::create_topic_in_cluster`]: other settings |
-//! | send in order | [`Producer::send_in_group`] | [`Producer::send_keyed`]: not storing the key in the message |
+//! | send in order | [`Producer::send_in_group`] | [`Producer::send_keyed`]: the classic Java client's queue for a key |
 //! | send in a transaction | [`Producer::send_in_transaction`] | [`Producer::begin`]: work that does not fit into a closure |
 //! | start a handler | [`PushConsumerBuilder::run`] | [its other forms](PushConsumerBuilder): order, batches, or a `Result` with an [`Outcome`] |
-//! | commit at once | [`PushConsumer::try_commit`] | [`PushConsumer::commit`]: logging a failure instead of returning it |
-//! | end a consumer | [`PushConsumer::stop`] | [`PushConsumer::shutdown`]: logging a failure instead of returning it |
 //!
 //! # What is guaranteed
 //!
-//! * **At least once.** A group moves past a message only when your code has consumed it, or when it is a dead letter.
-//!   A message that cannot be decompressed becomes a dead letter or stops its queue. In broadcast mode, a concurrent
-//!   handler gets each message once, even if it fails.
-//! * **From the start.** Every message sent after `run` or `start` has returned is delivered, even if its topic is
-//!   created later.
-//! * **No duplicates when a consumer joins or stops,** if your handlers end within the
+//! * **`Ok` means done.** A send returns `Ok` when the broker has confirmed the message, and a transaction when the
+//!   broker has confirmed its end. After an error, [`Error::may_be_stored`] says whether consumers may get
+//!   the message all the same.
+//! * **At least once.** A group moves past a message only when your code has finished it, or when it is a dead letter.
+//!   A message that fails, or that your code drops, comes again. One that cannot be decompressed becomes a dead letter
+//!   or stops its queue.
+//! * **From the beginning.** A new group gets all waiting messages, and a new broadcasting member all that are sent
+//!   after `run` or `start` has returned. That holds even if the topic is created later.
+//! * **No duplicates when a consumer joins or stops,** if your jobs end within the
 //!   [drain time](PushConsumerBuilder::drain). A crash, a failover or a repeated send can cause duplicates, so make
 //!   handlers idempotent.
 //! * **Order.** An ordered handler gets the messages of a queue (with `receiving(true)`: of a message group) one after
@@ -106,15 +107,25 @@
 //! |---|---|
 //! | `poll`, `receive`, a stream's `next`, `ready` | no message is lost |
 //! | `run`, `start` | the consumer leaves its group |
-//! | `stop`, `shutdown` | the shutdown goes on in its own task |
+//! | `stop`, `shutdown` | it goes on in its own task |
 //! | a send, `ack`, `commit`, `seek` | it may or may not take effect |
-//! | your loop around `poll` | call [`PullConsumer::stop`]; `shutdown` would commit the half-processed poll |
+//! | your own loop, before a `stop` | its unfinished messages are delivered again |
 //!
 //! # Reading the code
 //!
-//! Begin with [`client`](Client) and `core`, the state that a client's producers and consumers share. Continue with
-//! [`route`], then `producer/` and `consumer/`, whose pure parts are [`rebalance`] and `process_queue`. [`admin`] is
-//! independent of these.
+//! Each folder imports only those above it in this table. Begin with `connection/core`, the state that a client's
+//! producers and consumers share.
+//!
+//! | folder | subject |
+//! |---|---|
+//! | `system/`, `receipt`, `error/`, `settings/` | what all others use |
+//! | `message/` | messages on their way out and in, and filters |
+//! | `routes/` | name servers, and the [`route`]s that they give |
+//! | `connection/` | the link to a cluster: lookups, heartbeats, and the requests that brokers send |
+//! | `observing/` | [`hooks`], figures and traces |
+//! | `producer/` | sending |
+//! | `admin/` | [`Admin`] |
+//! | `consumer/` | the three consumers, in pull mode (`pulling/`) and receive mode (`receiving/`) |
 
 // Terms of the code.
 //
@@ -127,6 +138,7 @@
 // - The *membership* is the state that all tasks of one consumer share.
 // - Each part of a consumer's work, such as a topic, a queue or a broker, reports its health through an *indicator*.
 // - The *budget* limits the bytes of the message bodies that a consumer holds, in all its queues together.
+// - A *job* is the application's work on messages that the consumer has handed out. A stop waits for it.
 // - A consumer is *polled* if the application asks it for messages, instead of giving it a handler.
 // - A queue's *start offset* is where the group begins in it, such as the queue's end for a new group.
 // - A queue is *stalled* if one message keeps it from advancing for too long.
@@ -161,53 +173,27 @@
 pub mod admin;
 pub mod blocking;
 mod client;
-mod clock;
+mod connection;
 mod consumer;
-mod core;
-mod credentials;
-mod delivery;
-mod delivery_builder;
-mod dialling;
-mod effects;
-mod endpoint;
 mod error;
-mod error_kind;
 #[cfg(doc)]
 pub mod examples;
-mod fan_out;
-mod features;
-mod filter;
-mod fingerprints;
-mod handler_failure;
-mod heartbeats;
-pub mod hooks;
 #[doc(hidden)]
 pub mod internal;
-#[cfg(feature = "json")]
-mod json;
-mod lookup;
-mod lost_masters;
 mod message;
-mod name_servers;
-mod panics;
-mod process_queue;
+mod observing;
 mod producer;
 pub mod protocol;
-mod queue_offsets;
-mod random;
-pub mod rebalance;
-mod requests;
-pub mod route;
-mod route_table;
+mod receipt;
+mod routes;
 mod settings;
-mod shutdown;
-mod stats;
+mod system;
+
+pub use consumer::rebalance;
+pub use observing::hooks;
 #[cfg(feature = "opentelemetry")]
-pub mod telemetry;
-mod time_limits;
-mod timers;
-mod trace;
-mod uploads;
+pub use observing::telemetry;
+pub use routes::route;
 
 pub use admin::Admin;
 pub use client::{Client, ClientBuilder};
@@ -216,22 +202,22 @@ pub use consumer::{
     MessageStream, OrderedOutcome, Outcome, Outcomes, PullConsumer, PullConsumerBuilder,
     PushConsumer, PushConsumerBuilder, Received, Receiver, ReceiverBuilder, StartFrom, Taken,
 };
-pub use delivery::Delivery;
-pub use delivery_builder::DeliveryBuilder;
+pub use error::kind::ErrorKind;
+pub use error::unconfirmed::UnconfirmedReason;
 pub use error::{Error, Result};
-pub use error_kind::ErrorKind;
-pub use filter::Filter;
 pub use message::Message;
+pub use message::delivery::Delivery;
+pub use message::delivery_builder::DeliveryBuilder;
+pub use message::filter::Filter;
 pub use minimq_protocol::SerializeType;
 pub use minimq_protocol::body::MessageQueue;
 pub use minimq_protocol::compression::CompressionType;
 pub use minimq_protocol::refusal::RefusalKind;
 pub use minimq_remoting::{ClientTls, Credentials};
+pub use observing::stats::{ConsumerFigures, ProducerFigures};
 pub use producer::{
-    Batching, Producer, ProducerBuilder, SendReceipt, SendStatus, Transaction, TransactionState,
-    split_batch,
+    Batching, Producer, ProducerBuilder, SendReceipt, Transaction, TransactionState, split_batch,
 };
-pub use stats::{ConsumerFigures, ProducerFigures};
 
 // Types of other crates that appear in public signatures, so that an application need not depend on those crates.
 #[doc(no_inline)]

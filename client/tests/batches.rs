@@ -10,10 +10,11 @@ use minimq_protocol::Command;
 use minimq_protocol::batch::records;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::SendMessageResponse;
+use minimq_protocol::internal::LARGE_BATCH_FIELD;
 use minimq_protocol::properties::Properties;
 
 use crate::support::fake::{Fake, Reply};
-use crate::support::{WAIT, timing_out};
+use crate::support::{Cluster, WAIT, timing_out};
 
 /// Far longer than any of these tests takes.
 const LONG: Duration = Duration::from_secs(60);
@@ -199,26 +200,18 @@ async fn an_invalid_message_does_not_fail_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_of_other_topics_or_wait_settings_use_other_batches() {
+async fn messages_of_other_topics_use_other_batches() {
     let (fake, client) = start().await;
     let three = Batching {
         max_messages: 3,
         ..NEVER
     };
     let producer = producer(&client, "apart", three).await;
-    let messages = (0..9).map(|n| {
-        let topic = ["one", "two", "two"][n % 3];
-        let message = Message::new(topic, n.to_string());
-        if n % 3 == 2 {
-            message.no_wait()
-        } else {
-            message
-        }
-    });
+    let messages = (0..9).map(|n| Message::new(["one", "two", "three"][n % 3], n.to_string()));
     let sent = send(&producer, messages.collect()).await;
     for (n, receipt) in sent.into_iter().enumerate() {
         let receipt = receipt.unwrap();
-        let topic = ["one", "two", "two"][n % 3];
+        let topic = ["one", "two", "three"][n % 3];
         assert_eq!(
             (&*receipt.queue.topic, receipt.queue_offset),
             (topic, n as i64 / 3)
@@ -230,22 +223,10 @@ async fn messages_of_other_topics_or_wait_settings_use_other_batches() {
         |topic: &str, bodies: [&str; 3]| (topic.to_owned(), bodies.map(str::to_owned).to_vec());
     let wanted = [
         batch("one", ["0", "3", "6"]),
+        batch("three", ["2", "5", "8"]),
         batch("two", ["1", "4", "7"]),
-        batch("two", ["2", "5", "8"]),
     ];
     assert_eq!(all, wanted);
-    let not_waiting = fake.first(
-        "a batch that does not wait",
-        request::SEND_BATCH_MESSAGE,
-        |batch| Properties::new(batch.ext.get("i").unwrap()).get("WAIT") == Some("false"),
-    );
-    let first = records(&not_waiting.await.body)
-        .next()
-        .unwrap()
-        .unwrap()
-        .body
-        .to_vec();
-    assert_eq!(first, b"2");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -412,4 +393,75 @@ async fn an_open_batch_is_sent_when_no_message_can_be_added() {
     assert!(fifth.is_ok() && sixth.is_ok(), "{fifth:?} {sixth:?}");
     assert_eq!(fake.requests(request::SEND_MESSAGE_V2).len(), 4);
     assert_eq!(fake.requests(request::SEND_BATCH_MESSAGE).len(), 1);
+}
+
+/// Sends 1,024 numbered bodies of 1 KiB in one message group, and returns the sizes of the batches. On one thread, all
+/// sends start before the first batch leaves.
+async fn batches_of_a_backlog(fake: &Fake, client: &Client) -> Vec<usize> {
+    let producer = client.producer("hot").timeout(LONG).build().await.unwrap();
+    producer.warm_up(&["topic"]).await.unwrap();
+    let bodies = Vec::from_iter((0..1024).map(|n| format!("{n:01024}")));
+    let sends = bodies
+        .iter()
+        .map(|body| producer.send_in_group_batched("group", message(body)));
+    let sent = tokio::task::coop::unconstrained(join_all(sends)).await;
+    assert!(sent.iter().all(Result::is_ok));
+    assert!(
+        batches(fake)
+            .into_iter()
+            .flat_map(|(_, bodies)| bodies)
+            .eq(bodies)
+    );
+    sizes(fake)
+}
+
+#[tokio::test]
+async fn the_batches_of_a_message_group_grow_as_far_as_the_broker_allows() {
+    // A message counts as about 1.2 KB, and a batch has 32 KiB by default and 512 KiB at most.
+    for (allowed, expected) in [
+        (Some("1000000"), 400..512),
+        (Some("100000"), 75..98),
+        (None, 24..32),
+    ] {
+        let (fake, client) = start().await;
+        fake.script(request::DESCRIBE_FOR_SDK, move |_| match allowed {
+            Some(bytes) => {
+                Reply::With(Box::new(|answer| answer.with_ext(LARGE_BATCH_FIELD, bytes)))
+            }
+            None => Reply::Usual,
+        });
+        let sizes = batches_of_a_backlog(&fake, &client).await;
+        let (_, all_but_last) = sizes.split_last().unwrap();
+        assert!(
+            all_but_last.iter().all(|size| expected.contains(size)),
+            "{sizes:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn batched_sends_of_a_message_group_keep_its_queue_its_order_and_their_own_results() {
+    let cluster = Cluster::start().await;
+    cluster.topic("topic", 8).await;
+    let client = cluster.client().await;
+    let producer = client.producer("hot").timeout(LONG).build().await.unwrap();
+    let first = message("first").dedup_id("once");
+    let first = producer.send_in_group("group", first).await.unwrap();
+    let sends = (0..1000).map(|n| {
+        let message = match n {
+            300 => message("again").dedup_id("once"),
+            600 => message(&"large".repeat(100_000)),
+            _ => message(&format!("{n:01024}")),
+        };
+        producer.send_in_group_batched("group", message)
+    });
+    let mut receipts = Vec::from_iter(join_all(sends).await.into_iter().map(Result::unwrap));
+    let repeat = receipts.remove(300);
+    assert!(repeat.is_duplicate() && repeat.id == first.id, "{repeat:?}");
+    for (receipt, offset) in receipts.iter().zip(1..) {
+        assert_eq!(
+            (&receipt.queue, receipt.queue_offset),
+            (&first.queue, offset)
+        );
+    }
 }

@@ -43,6 +43,23 @@ async fn committed(admin: &Admin) -> i64 {
 }
 
 #[test]
+fn a_new_group_starts_at_the_beginning_unless_it_asks_for_the_end() {
+    let servers = Runtime::new().unwrap();
+    let scene = servers.block_on(Scene::start(1, 0..1));
+    let client = Client::new(scene.cluster.client_builder()).unwrap();
+    let subscribed = |settings: PullConsumerBuilder| settings.subscribe("T", "*");
+    let whole = client.consumer("whole", subscribed).unwrap();
+    let at_end = |settings| subscribed(settings).start_from(StartFrom::End);
+    let late = client.consumer("late", at_end).unwrap();
+    servers.block_on(scene.send(1..2));
+    for (consumer, first) in [(whole, "0"), (late, "1")] {
+        let message = next(&consumer);
+        assert_eq!(message.body(), first);
+        message.ack();
+    }
+}
+
+#[test]
 fn a_drop_commits_what_was_acknowledged_and_leaves_the_group() {
     let (servers, cluster, admin) = cluster();
     let client = Client::new(cluster.client_builder()).unwrap();
@@ -92,7 +109,7 @@ fn a_shutdown_ends_the_iteration_of_another_thread() {
     assert!(consumer.next_within(Duration::ZERO).unwrap().is_none());
     std::thread::scope(|threads| {
         let reader = threads.spawn(|| consumer.iter().count());
-        consumer.shutdown();
+        consumer.stop().unwrap();
         assert_eq!(reader.join().unwrap(), 0);
     });
     let after = consumer.next_within(Duration::MAX);

@@ -37,34 +37,20 @@ async fn the_messages_of_a_dropped_clone_go_to_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shutdown_commits_only_the_last_poll_of_its_clone() {
-    let scene = Scene::start(1, 0..2).await;
-    let first = scene.polling().await.start().await.unwrap();
-    let second = first.clone();
-    assert_eq!(next_offset(&first).await, 0);
-    assert_eq!(next_offset(&second).await, 1);
-    first.shutdown().await;
-    assert_eq!(scene.committed().await, 1);
+async fn a_clone_that_has_never_polled_commits_no_message_in_work() {
+    let scene = Scene::start(1, 0..1).await;
+    let worker = scene.polling().await.start().await.unwrap();
+    assert_eq!(next_offset(&worker).await, 0);
+    worker.clone().commit().await.unwrap();
+    assert_eq!(scene.committed().await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_clone_for_each_call_works_like_one_consumer() {
-    for auto_commit in [true, false] {
-        let scene = Scene::start(1, 0..3).await;
-        let consumer = scene
-            .polling()
-            .await
-            .auto_commit(auto_commit)
-            .start()
-            .await
-            .unwrap();
-        for offset in 0..3 {
-            let messages = consumer.clone().poll(WAIT.0).await.unwrap();
-            assert_eq!(messages[0].queue_offset(), offset);
-        }
-        consumer.clone().commit().await.unwrap();
-        assert_eq!(scene.committed().await, 3);
-    }
+async fn a_new_clone_does_not_commit_the_poll_of_a_dropped_one() {
+    let scene = Scene::start(1, 0..2).await;
+    let consumer = scene.polling().await.start().await.unwrap();
+    let _in_work = consumer.clone().poll(WAIT.0).await.unwrap();
+    assert_eq!(next_offset(&consumer.clone()).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

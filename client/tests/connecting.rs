@@ -44,7 +44,7 @@ async fn signed_requests_are_served_and_others_are_not() {
         .unwrap();
     WAIT.until_async("it comes", async || seen.count("hello") == 1)
         .await;
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
     for wrong in [
         as_user("reader-account", "anothersecret").await,
         as_user("nobody", "readersecret").await,
@@ -59,7 +59,10 @@ async fn signed_requests_are_served_and_others_are_not() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_requests_work_over_tls_and_with_both_header_encodings() {
-    let settings = [("tls.server.mode", "enforcing")];
+    let settings = [
+        ("tls.server.mode", "enforcing"),
+        ("tls.client.authServer", "false"),
+    ];
     let cluster = Cluster::start_with(&settings).await;
     let plain = cluster.client().await;
     let refused = plain.producer("plain").timeout(Duration::from_millis(500));
@@ -71,6 +74,7 @@ async fn all_requests_work_over_tls_and_with_both_header_encodings() {
     ] {
         let tls = ClientTls {
             enable: true,
+            auth_server: false,
             ..ClientTls::default()
         };
         let client = cluster.client_builder().tls(tls).header_encoding(encoding);
@@ -85,7 +89,7 @@ async fn all_requests_work_over_tls_and_with_both_header_encodings() {
             .unwrap();
         WAIT.until_async("it comes", async || seen.count("hidden") == 1)
             .await;
-        consumer.shutdown().await;
+        _ = consumer.stop().await;
         client.shutdown().await;
     }
 }
@@ -165,7 +169,7 @@ async fn namespaces_keep_applications_apart() {
             .await;
         assert_eq!(seen.bodies(), [format!("for {name}")]);
         assert_eq!(*topics.lock(), ["spaces"]);
-        consumer.shutdown().await;
+        _ = consumer.stop().await;
     }
     let admin = cluster.client().await.admin();
     assert!(admin.topic_route("blue%spaces").await.is_ok());

@@ -68,7 +68,7 @@ async fn a_new_group_starts_at_the_end_at_the_first_message_or_at_a_time() {
         header(SearchOffsetResponse { offset: 9 })
     });
     for (from, expected) in [
-        (None, "17"),
+        (None, "0"),
         (Some(StartFrom::End), "17"),
         (Some(StartFrom::Beginning), "0"),
         (Some(StartFrom::Time(1_700_000_000_000)), "9"),
@@ -87,7 +87,7 @@ async fn a_new_group_starts_at_the_end_at_the_first_message_or_at_a_time() {
             let expected = if retries { "0" } else { expected };
             assert_eq!(pull.ext.get("queueOffset"), Some(expected), "{from:?}");
         }
-        consumer.shutdown().await;
+        consumer.stop().await.unwrap();
     }
 }
 
@@ -110,7 +110,7 @@ async fn a_group_does_not_start_while_its_offset_is_unknown() {
     .await;
     assert!(refused.load(Ordering::Relaxed) > 8);
     assert_eq!(pulls(&fake)[0].ext.get("queueOffset"), Some("5"));
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -124,7 +124,7 @@ async fn pulls_are_large_unless_few_messages_may_be_held() {
         let consumer = consumer.run(|_| async {}).await.unwrap();
         let pull = fake.first("a pull", request::PULL_MESSAGE, |_| true).await;
         assert_eq!(pull.ext.get("maxMsgNums"), Some(asked));
-        consumer.shutdown().await;
+        consumer.stop().await.unwrap();
     }
 }
 
@@ -138,7 +138,7 @@ async fn pulls_use_the_configured_size_and_waiting_time() {
     let pull = fake.first("a pull", request::PULL_MESSAGE, |_| true).await;
     assert_eq!(pull.ext.get("maxMsgNums"), Some("7"));
     assert_eq!(pull.ext.get("suspendTimeoutMillis"), Some("1234"));
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
     for wrong in [
         reading(&client, "wrong", TOPIC).pull_batch(0),
         reading(&client, "wrong", TOPIC).concurrency(0),
@@ -194,7 +194,7 @@ async fn held(limits: impl FnOnce(Limited) -> Limited) -> (usize, usize) {
     assert_eq!(next.ext.get("queueOffset"), Some(&*delivered.to_string()));
     WAIT.until_async("all are done", async || consumer.unfinished() == 0)
         .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
     seen
 }
 
@@ -249,7 +249,7 @@ async fn a_paused_queue_is_not_pulled_and_nothing_is_lost() {
     assert_eq!(poll().await, [4]);
     let other = queue(1);
     assert!(consumer.pause(&[other]).is_err(), "it is not assigned");
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -274,7 +274,7 @@ async fn a_suspended_consumer_pulls_nothing_until_it_is_resumed() {
     WAIT.until_async("it goes on", async || seen.count("2") == 1)
         .await;
     assert_eq!(seen.len(), 3);
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 /// The offsets of queue 0 that were committed, in their order.
@@ -303,7 +303,7 @@ async fn offsets_are_committed_regularly_on_demand_and_at_shutdown() {
     let consumer = run(LONG).await;
     give_time(&client).await;
     assert_eq!(commits(&fake), ["0"], "only where it starts");
-    consumer.commit().await;
+    consumer.commit().await.unwrap();
     assert_eq!(commits(&fake), ["0", "1"]);
     fake.deliver(TOPIC, &["1", "2"]).await;
     WAIT.until_async("they are done", async || {
@@ -311,14 +311,14 @@ async fn offsets_are_committed_regularly_on_demand_and_at_shutdown() {
     })
     .await;
     assert_eq!(commits(&fake), ["0", "1"]);
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
     assert_eq!(commits(&fake), ["0", "1", "3"]);
     let consumer = run(Duration::from_millis(20)).await;
     WAIT.until_async("it is committed", async || {
         commits(&fake)[3..].contains(&"1".to_owned())
     })
     .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -342,14 +342,14 @@ async fn a_shutdown_waits_for_handlers_up_to_its_time_limit() {
         consumer
     };
     let consumer = run(LONG).await;
-    let ending = tokio::spawn(async move { consumer.shutdown().await });
+    let ending = tokio::spawn(async move { consumer.stop().await.unwrap() });
     give_time(&client).await;
     assert!(!ending.is_finished(), "it waits");
     gate.add_permits(1);
     ending.await.unwrap();
     assert_eq!(commits(&fake), ["0", "1"]);
     let consumer = run(Duration::from_millis(20)).await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
     assert_eq!(
         commits(&fake),
         ["0", "1", "0", "0"],
@@ -395,7 +395,7 @@ async fn the_application_is_notified_of_its_queues() {
     consumer.subscribe(TOPIC, "*").await.unwrap();
     WAIT.until_async("and all again", async || consumer.assignment().len() == 5)
         .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 /// The machine room is the part before the `@` in a broker name, and the part after it in a client id.
@@ -480,7 +480,7 @@ async fn two_members_share_the_queues_by_each_strategy() {
             .await;
         }
         for consumer in consumers {
-            consumer.shutdown().await;
+            consumer.stop().await.unwrap();
         }
     }
 }

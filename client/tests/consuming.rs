@@ -64,7 +64,7 @@ async fn ordered_consumption_keeps_the_order_after_failures() {
         let expected: Vec<i64> = (0..offsets.len() as i64).collect();
         assert_eq!(*offsets, expected);
     }
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -120,7 +120,7 @@ async fn failed_messages_are_delivered_again_and_rejected_ones_are_not() {
             .count(),
         1
     );
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -160,7 +160,7 @@ async fn three_consumers_share_all_queues_and_take_over() {
     }
     WAIT.until_async("all are consumed", async || seen.len() == 40)
         .await;
-    consumers.remove(1).shutdown().await;
+    consumers.remove(1).stop().await.unwrap();
     WAIT.until_async("the others take over", async || {
         counts(&consumers) == [4, 4]
     })
@@ -221,7 +221,7 @@ async fn a_broker_that_restarts_under_traffic_loses_nothing() {
         stored.iter().all(|body| seen.count(body) > 0)
     })
     .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
     client.shutdown().await;
 }
 
@@ -262,8 +262,8 @@ async fn filters_pass_the_matching_messages() {
     .await;
     assert_eq!(tags.bodies(), ["a-5", "b-20"]);
     assert_eq!(sql.bodies(), ["b-20", "c-30"]);
-    by_tag.shutdown().await;
-    by_sql.shutdown().await;
+    by_tag.stop().await.unwrap();
+    by_sql.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -291,7 +291,7 @@ async fn a_changed_filter_also_applies_to_messages_of_the_running_pull() {
     WAIT.until_async("the second comes", async || seen.len() == 2)
         .await;
     assert_eq!(seen.bodies(), ["first", "second"]);
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -316,15 +316,15 @@ async fn broadcast_reaches_all_members_and_continues_at_the_stored_offset() {
     }
     WAIT.until_async("both get all", async || one.len() == 6 && two.len() == 6)
         .await;
-    first.shutdown().await;
+    first.stop().await.unwrap();
     producer.send(Message::new("news", "new")).await.unwrap();
     let again = Seen::default();
     let first = consume(&client, &again).await;
     WAIT.until_async("the new one comes", async || again.len() == 1)
         .await;
     assert_eq!(again.bodies(), ["new"]);
-    first.shutdown().await;
-    second.shutdown().await;
+    first.stop().await.unwrap();
+    second.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -345,7 +345,7 @@ async fn tools_see_and_move_a_running_consumer() {
         seen.len() == 6 && consumer.unfinished() == 0
     })
     .await;
-    consumer.commit().await;
+    consumer.commit().await.unwrap();
     let admin = client.admin();
     let connections = admin
         .consumer_connections("tools-consumer", Some(&cluster.broker_addr()))
@@ -372,7 +372,7 @@ async fn tools_see_and_move_a_running_consumer() {
         (0..6).all(|n| seen.count(&n.to_string()) == 2)
     })
     .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -416,7 +416,7 @@ async fn dropped_handles_leave_their_groups() {
     // The group can be used again at once. The old member's unregistration, which may still be running, does not remove
     // the new member.
     let first = counting(&client, "push", "dropped", Filter::all(), &Seen::default()).await;
-    first.shutdown().await;
+    first.stop().await.unwrap();
     let second = counting(&client, "push", "dropped", Filter::all(), &Seen::default()).await;
     drop(first);
     drop(second);

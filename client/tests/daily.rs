@@ -33,7 +33,7 @@ async fn messages(client: &Client, topic: &str, count: usize) -> Vec<Delivery> {
     let reader = reader.await.unwrap();
     WAIT.until_async("the messages", async || seen.lock().len() >= count)
         .await;
-    reader.shutdown().await;
+    reader.stop().await.unwrap();
     seen.lock().clone()
 }
 
@@ -171,7 +171,7 @@ async fn an_ordered_handler_rejects_a_message_and_its_queue_goes_on() {
         .suspend_for(Duration::ZERO);
     let consumer = builder.try_run_ordered(|message| async move {
         match message.json()? {
-            1 => Ok(OrderedOutcome::reject()),
+            1 => Ok(OrderedOutcome::Reject),
             2 => anyhow::bail!(
                 "{}{}",
                 message.last_error().unwrap_or("attempts "),
@@ -182,7 +182,7 @@ async fn an_ordered_handler_rejects_a_message_and_its_queue_goes_on() {
     });
     let consumer = consumer.await.unwrap();
     let dead = dead_letters(&client, "G", 3).await;
-    assert!(dead["x"].1.contains("JSON"), "{dead:?}");
+    assert!(dead["x"].0 == 3 && dead["x"].1.contains("JSON"), "{dead:?}");
     assert_eq!(
         (&dead["1"], &dead["2"]),
         (&(1, String::new()), &(3, "attempts 012".to_owned()))
@@ -191,8 +191,8 @@ async fn an_ordered_handler_rejects_a_message_and_its_queue_goes_on() {
         consumer.figures().await.consumed == 1
     })
     .await;
-    // "x" and "1" fail once each, and "2" three times.
-    assert_eq!(consumer.figures().await.failed, 5);
+    // "1" fails once, and "x" and "2" three times each.
+    assert_eq!(consumer.figures().await.failed, 7);
     client.shutdown().await;
 }
 
@@ -310,7 +310,6 @@ async fn keyed_batches_keep_the_order_and_the_queues_of_their_keys() {
     let sends = (0..1000_usize).map(|number| {
         let message = Message::json("T", &number).unwrap().key(&keys[number % 7]);
         let message = match number % 97 {
-            0 => message.no_wait(),
             1 => message.property("large", "x".repeat(32_400)),
             _ => message,
         };

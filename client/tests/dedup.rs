@@ -21,13 +21,13 @@ fn order(id: &str) -> Message {
 async fn the_receipt_of_a_duplicate_says_so_and_names_the_first_copy() {
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
+    let topic = TopicConfig {
+        attributes: Some([("dedup.window".into(), "600".into())].into()),
+        ..TopicConfig::new("T")
+    };
     client
         .admin()
-        .create_topic_with(
-            &cluster.broker_addr(),
-            &TopicConfig::new("T"),
-            "+dedup.window=600",
-        )
+        .create_topic(&cluster.broker_addr(), &topic)
         .await
         .unwrap();
     let producer = patient(&client)
@@ -41,9 +41,12 @@ async fn the_receipt_of_a_duplicate_says_so_and_names_the_first_copy() {
     let first = producer.send(order("a")).await.unwrap();
     let again = producer.send(order("a")).await.unwrap();
     assert!(!first.is_duplicate() && again.is_duplicate());
-    let mut unmarked = again.clone();
-    unmarked.transaction_id = None;
-    assert_eq!(unmarked, first);
+    assert_eq!((&again.id, &again.offset_id), (&first.id, &first.offset_id));
+    assert_eq!(
+        (&again.queue, again.queue_offset),
+        (&first.queue, first.queue_offset)
+    );
+    assert_eq!(again.transaction_id, None);
 
     let batch = producer
         .send_batch(vec![order("b"), order("a")])
@@ -153,4 +156,22 @@ async fn a_send_to_a_given_queue_is_repeated_after_a_timeout_since_that_is_safe(
         .await
         .unwrap();
     assert!(matches!(attempts(&sets), [0, (2..)]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_is_read_changed_and_written_back_keeps_its_window() {
+    let cluster = Cluster::start().await;
+    let (client, addr) = (cluster.client().await, cluster.broker_addr());
+    let admin = client.admin();
+    let topic = TopicConfig {
+        attributes: Some([("dedup.window".into(), "600".into())].into()),
+        ..TopicConfig::new("T")
+    };
+    admin.create_topic(&addr, &topic).await.unwrap();
+    let mut read = admin.topic_config(&addr, "T").await.unwrap().unwrap();
+    assert_eq!(read, topic);
+
+    read.read_queue_nums += 1;
+    admin.create_topic(&addr, &read).await.unwrap();
+    assert_eq!(admin.topic_config(&addr, "T").await.unwrap(), Some(read));
 }

@@ -252,7 +252,7 @@ async fn a_cancelled_wait_loses_no_message() {
         }
     }
     assert_eq!(offsets, (0..40).collect::<Vec<i64>>());
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -293,8 +293,8 @@ async fn after_a_shutdown_every_call_returns_an_error() {
     // A second shutdown of each has nothing to do.
     all.client.shutdown().await;
     all.producer.shutdown().await;
-    all.concurrent.shutdown().await;
-    all.polled.shutdown().await;
+    _ = all.concurrent.stop().await;
+    _ = all.polled.stop().await;
     let closed = |error: minimq_client::Error| {
         assert!(matches!(error, minimq_client::Error::Closed), "{error:?}");
         assert!(!error.is_retryable());
@@ -326,7 +326,7 @@ async fn a_group_that_is_joined_again_while_leaving_is_known_to_the_brokers() {
     let join = async || reading(&client, "again", TOPIC).run(|_| async {}).await;
     let consumer = join().await.unwrap();
     fake.script(request::UNREGISTER_CLIENT, |_| Reply::Wait);
-    let leaving = tokio::spawn(async move { consumer.shutdown().await });
+    let leaving = tokio::spawn(async move { _ = consumer.stop().await });
     WAIT.until_async("it says that it leaves", async || fake.waiting() == 1)
         .await;
     let again = join().await.unwrap();
@@ -343,5 +343,5 @@ async fn a_group_that_is_joined_again_while_leaving_is_known_to_the_brokers() {
         .await;
     leaving.await.unwrap();
     fake.script(request::UNREGISTER_CLIENT, |_| Reply::Usual);
-    again.shutdown().await;
+    _ = again.stop().await;
 }

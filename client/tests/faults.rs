@@ -90,7 +90,7 @@ async fn a_cut_slow_silent_or_refused_connection_loses_nothing() {
     until_messages_flow(&invariants).await;
     traffic.end().await;
     invariants.hold().await;
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -113,7 +113,7 @@ async fn a_connection_that_died_silently_is_replaced() {
     until_messages_flow(&invariants).await;
     traffic.end().await;
     invariants.hold().await;
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -161,7 +161,7 @@ async fn a_broker_that_is_busy_for_longer_than_the_request_timeout_keeps_its_cli
     })
     .await;
     assert_eq!(connections().await, before, "still the same connection");
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -185,7 +185,7 @@ async fn consumers_continue_after_a_broker_was_killed_and_restarted() {
     traffic.end().await;
     invariants.hold().await;
     one_owner_each(std::slice::from_ref(&consumer), "killed", 4).await;
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -205,7 +205,7 @@ async fn a_broker_that_restarts_with_another_address_is_found() {
     traffic.end().await;
     invariants.hold().await;
     one_owner_each(std::slice::from_ref(&consumer), "moved", 4).await;
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -235,7 +235,7 @@ async fn without_name_servers_known_topics_can_be_used() {
     until_messages_flow(&invariants).await;
     traffic.end().await;
     invariants.hold().await;
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -299,7 +299,7 @@ async fn twenty_consumers_that_start_and_stop_share_every_queue() {
         if n % 3 == 2 {
             let leaving = consumers.remove(0);
             if n % 2 == 0 {
-                leaving.shutdown().await;
+                _ = leaving.stop().await;
             }
         }
     }
@@ -347,7 +347,7 @@ async fn ordered_handlers_never_run_concurrently_while_queues_change_their_owner
     }
     for _ in 0..3 {
         let (leaving, _) = members.remove(0);
-        leaving.shutdown().await;
+        _ = leaving.stop().await;
         until_messages_flow(&invariants).await;
     }
     let consumers: Vec<PushConsumer> = members.iter().map(|(one, _)| one.clone()).collect();

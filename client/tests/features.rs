@@ -63,7 +63,7 @@ async fn the_checker_decides_about_open_transactions() {
     })
     .await;
     assert!(asked.load(Ordering::Relaxed) >= 3);
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
     assert_eq!(seen.bodies(), ["panic", "yes"]);
 }
 
@@ -100,7 +100,7 @@ async fn a_request_gets_its_reply_or_times_out() {
     assert_eq!(&two.unwrap().body()[..], b"to two");
     let late = ask("silence", Duration::from_millis(300)).await;
     assert!(matches!(late, Err(Error::Timeout { .. })), "{late:?}");
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -231,7 +231,7 @@ async fn hooks_can_refuse_messages_and_traces_contain_all_messages() {
     assert_eq!((&*before[3], &before[5]), ("hooked-consumer", &receipt.id));
     assert_eq!((&before[4], &before[5]), (&after[1], &after[2]));
     assert_eq!((&*after[4], &*after[6]), ("true", "0"));
-    reading.shutdown().await;
+    reading.stop().await.unwrap();
     drop((producer, consumer));
 }
 
@@ -260,7 +260,7 @@ async fn traces_with_long_keys_are_divided_among_messages_that_fit() {
         .unwrap();
     WAIT.until_async("a record of each send", async || *records.lock() == 4)
         .await;
-    reading.shutdown().await;
+    reading.stop().await.unwrap();
     producer.shutdown().await;
 }
 
@@ -295,7 +295,7 @@ async fn every_compression_is_read_by_every_consumer() {
             .all(|(_, letter)| seen.count(&letter.repeat(10_000)) == 1)
     })
     .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -321,7 +321,7 @@ async fn a_handler_is_stopped_at_its_time_limit_and_its_message_is_delivered_aga
     producer.send(Message::new("slow", "x")).await.unwrap();
     WAIT.until_async("it comes again", async || *attempts.lock() == [0, 1])
         .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -361,7 +361,7 @@ async fn batches_of_a_handler_end_one_by_one() {
     assert!((0..6).all(|n| n == 3 || seen.count(&n.to_string()) == 1));
     assert!(sizes.lock().iter().all(|size| *size <= 4));
     assert_eq!(sizes.lock().iter().sum::<usize>(), 6);
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -391,10 +391,9 @@ async fn a_group_begins_at_the_configured_position() {
         .unwrap();
     WAIT.until_async("the new one comes", async || seen.count("new") == 1)
         .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
     assert_eq!(seen.count("old"), 0);
-    // Brokers make every new group read a young queue from its first message on. This group has an offset, so it
-    // continues there.
+    // The group has an offset, so it continues there, and not at the beginning.
     let again = Seen::default();
     let consumer = reading(&client, "begin-consumer", "begin")
         .run(writing(&again))
@@ -404,7 +403,7 @@ async fn a_group_begins_at_the_configured_position() {
     WAIT.until_async("the newer one comes", async || again.count("newer") == 1)
         .await;
     assert_eq!(again.len(), 1, "nothing else");
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -460,7 +459,7 @@ async fn a_suspended_consumer_pauses_and_continues() {
     consumer.resume();
     WAIT.until_async("it goes on", async || seen.count("second") == 1)
         .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -509,7 +508,7 @@ async fn tools_see_the_state_and_run_the_handler() {
     let status = admin.consumer_status("seen", "seen-consumer", None).await;
     let status: BTreeMap<_, _> = status.unwrap();
     assert_eq!(status[client.client_id()].len(), 2);
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -583,7 +582,7 @@ async fn pulls_pause_for_full_queues_and_continue_afterwards() {
     gate.add_permits(60);
     WAIT.until_async("all come", async || seen.len() == 60)
         .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -83,7 +83,7 @@ async fn a_filter_is_uploaded_before_the_first_pull_and_to_new_servers() {
             .iter()
             .any(|one| one.topic == "even")
     );
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
     second.stop(Duration::ZERO).await;
 }
 
@@ -100,7 +100,7 @@ async fn without_a_filter_server_messages_remain_in_the_queue() {
         consumer.assignment().contains(&queue)
     })
     .await;
-    consumer.commit().await;
+    consumer.commit().await.unwrap();
     assert_eq!(seen.len(), 0);
     let stored = client
         .admin()
@@ -111,7 +111,7 @@ async fn without_a_filter_server_messages_remain_in_the_queue() {
     let server = cluster.filter_server().await;
     WAIT.until_async("all that match come", async || lengths(&seen) == even(7))
         .await;
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
     server.stop(Duration::ZERO).await;
 }
 
@@ -134,7 +134,7 @@ async fn a_filter_can_be_a_file_and_a_missing_file_is_named() {
         let consumer = consumer.run(writing(&seen)).await.unwrap();
         WAIT.until_async("three pass", async || lengths(&seen) == even(7))
             .await;
-        consumer.shutdown().await;
+        _ = consumer.stop().await;
     }
     let missing = cluster.folder().join("none.wasm");
     let error = Filter::wasm_file(&missing).unwrap_err();
@@ -164,7 +164,7 @@ async fn a_restarted_filter_server_gets_the_filter_again_at_once() {
     send(&client, "again", 5..9).await;
     WAIT.until_async("it filters again", async || lengths(&seen) == even(9))
         .await;
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
     server.stop(Duration::ZERO).await;
 }
 
@@ -200,8 +200,8 @@ async fn a_member_that_broadcasts_never_gets_the_filter_of_another() {
     .await;
     let got = first.poll(Duration::from_secs(20)).await.unwrap();
     assert_eq!(got[0].body(), "xx");
-    first.shutdown().await;
-    second.shutdown().await;
+    _ = first.stop().await;
+    _ = second.stop().await;
     server.stop(Duration::ZERO).await;
 }
 
@@ -230,7 +230,7 @@ async fn subscribing_with_an_invalid_module_returns_the_reason() {
     send(&client, "broken", 5..9).await;
     WAIT.until_async("it filters", async || lengths(&seen) == even(9))
         .await;
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
     server.stop(Duration::ZERO).await;
 }
 

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use minimq_client::rebalance::Allocation;
-use minimq_client::{Client, Filter, Message, MessageQueue, PushConsumer, SerializeType};
+use minimq_client::{
+    Client, Filter, Message, MessageQueue, PushConsumer, SerializeType, StartFrom,
+};
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::properties::Properties;
@@ -159,7 +161,7 @@ async fn a_consumer_with_an_uploaded_filter() {
         "011-pull-message.rocketmq.request.java.10",
         &["subVersion"],
     );
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
     let left = fake
         .first("it leaves", request::UNREGISTER_CLIENT, |_| true)
         .await;
@@ -193,7 +195,7 @@ async fn the_same_with_json_headers() {
         "011-pull-message.json.request.java.9",
         &["subVersion"],
     );
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
     let left = fake
         .first("it leaves", request::UNREGISTER_CLIENT, |_| true)
         .await;
@@ -253,6 +255,7 @@ async fn broadcast_and_polled_consumers_send_the_recorded_heartbeats() {
     );
     let polled = client
         .pull_consumer("CGlite")
+        .start_from(StartFrom::End)
         .subscribe("TopicA", Filter::all())
         .start()
         .await
@@ -266,8 +269,8 @@ async fn broadcast_and_polled_consumers_send_the_recorded_heartbeats() {
         "034-heart-beat.rocketmq.request.java.7",
         "127.0.0.1@lite@STREAM",
     );
-    broadcast.shutdown().await;
-    polled.shutdown().await;
+    broadcast.stop().await.unwrap();
+    polled.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -391,13 +394,13 @@ async fn queues_are_locked_and_unlocked() {
         consumer.assignment() == [queue(3)]
     })
     .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
     let consumer = run(vec![queue(0), queue(1)]).await;
     WAIT.until_async("it has the queues", async || {
         consumer.assignment() == [queue(0), queue(1)]
     })
     .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
     let unlock = fake
         .first("both are given back", request::UNLOCK_BATCH_MQ, |unlock| {
             String::from_utf8_lossy(&unlock.body).contains(r#""queueId":1"#)
@@ -422,7 +425,7 @@ async fn filters_are_uploaded_with_every_heartbeat() {
         beats > 4 && uploads > 4 && beats.abs_diff(uploads) <= 1
     })
     .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -434,7 +437,7 @@ async fn a_filter_is_uploaded_again_until_the_server_has_compiled_it() {
     WAIT.until_async("all five queues are pulled", async || fake.held() == 5)
         .await;
     assert!(fake.requests(request::REGISTER_MESSAGE_FILTER_CLASS).len() >= 7);
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -470,5 +473,5 @@ async fn without_a_filter_server_the_consumer_waits_between_attempts() {
             .any(|pull| pull.ext.get("topic") == Some("FilterF"))
     })
     .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }

@@ -71,7 +71,7 @@ async fn an_ordered_message_becomes_a_dead_letter_after_too_many_failures() {
         dead_letter_count(&client, "stuck-consumer").await == 1
     })
     .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,7 +101,7 @@ async fn a_message_becomes_a_dead_letter_after_too_many_failures() {
     })
     .await;
     assert_eq!(*attempts.lock(), [0, 1, 2]);
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -132,7 +132,7 @@ async fn a_queue_pauses_for_the_time_that_its_handler_returns() {
         .await;
     let times = times.lock().clone();
     assert!(times[1] - times[0] >= Duration::from_millis(300));
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -192,7 +192,7 @@ async fn hooks_get_the_results_of_handlers_in_the_order_of_their_registration() 
         fake.requests(request::CONSUMER_SEND_MSG_BACK).len() == 3
     })
     .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -276,7 +276,7 @@ async fn the_number_of_concurrent_handlers_is_limited() {
     WAIT.until_async("all come", async || seen.len() == 40)
         .await;
     assert_eq!(most.load(Ordering::SeqCst), 3);
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -326,7 +326,7 @@ async fn a_delivery_has_all_data_of_its_message() {
     assert!(message.stored_ms() >= message.born_ms() && message.born_ms() > 0);
     assert!(message.born_host().ip().is_loopback());
     assert_eq!(message.record().topic(), "told");
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -347,7 +347,7 @@ async fn a_message_whose_body_would_become_too_large_is_a_dead_letter() {
     assert!(seen.bodies()[0].starts_with('y'));
     let dead = crate::daily::dead_letters(&cluster.client().await, "bombs-consumer", 1).await;
     assert!(dead.contains_key(&"x".repeat(50_001)));
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -372,7 +372,7 @@ async fn handlers_that_never_wait_share_a_task() {
         tasks.windows(2).any(|two| two[0] == two[1])
     })
     .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -400,5 +400,5 @@ async fn blocking_handlers_run_on_several_threads() {
     })
     .await;
     assert!(most.load(Ordering::SeqCst) > 1);
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }

@@ -87,7 +87,7 @@ async fn only_a_concurrent_consumer_takes_the_lock_of_a_crashed_member() {
         .unwrap();
     problem(ordered.events(), is_locked).await;
     assert_ne!(ordered.figures().await.lag, Some(0));
-    ordered.shutdown().await;
+    _ = ordered.stop().await;
     assert_eq!(seen.len(), 0);
     // The lock lasts for 60 s, which is longer than this waits.
     let _concurrent = scene.pushing().await.run(writing(&seen)).await.unwrap();
@@ -112,7 +112,7 @@ async fn a_suspended_member_hands_over_and_does_not_rewind_the_group() {
     scene.send_to(&moved, "4".into()).await;
     seen.gets(4..5).await;
     second.stop().await.unwrap();
-    first.try_commit().await.unwrap();
+    first.commit().await.unwrap();
     let stored = scene.client.admin().consumer_offset("G", &moved).await;
     assert_eq!(stored.unwrap(), Some(3));
     first.resume();
@@ -178,8 +178,8 @@ async fn a_lost_commit_is_an_event_and_fails_the_next_commit() {
         matches!(event, ConsumerEvent::CommitLost(_))
     })
     .await;
-    assert_lost(consumer.try_commit().await);
-    consumer.try_commit().await.unwrap();
+    assert_lost(consumer.commit().await);
+    consumer.commit().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -20,13 +20,13 @@ async fn brokers_know_it_as_rust_with_its_version_and_the_number_of_rocketmq() {
         let _producer = producer(&client, &group).await;
         let consumer = reading(&client, &group, "shown").run(|_| async {});
         let (_consumer, admin) = (consumer.await.unwrap(), client.admin());
-        let find = async || admin.full_consumer_connections(&group, None).await.ok();
+        let find = async || admin.consumer_connections(&group, None).await.ok();
         let consumers = WAIT.until_async("the heartbeat", find).await;
-        let find = async || admin.full_producer_connections(&group, "shown").await.ok();
+        let find = async || admin.producer_connections(&group, "shown").await.ok();
         let producers = WAIT.until_async("the producer", find).await;
         for (member, versions) in [
-            (&consumers.connection_set[0], &consumers.extras),
-            (&producers.connection_set[0], &producers.extras),
+            (&consumers.connection_set[0], &consumers.client_versions),
+            (&producers.connection_set[0], &producers.client_versions),
         ] {
             assert_eq!(member.language.as_deref(), Some("RUST"));
             assert_eq!(member.version, version::V4_9_8);
@@ -59,8 +59,8 @@ async fn a_text_that_is_no_version_is_not_shown() {
             remoting.call(&broker, beat, limit).await.unwrap().code,
             response::SUCCESS
         );
-        let found = admin.full_producer_connections("senders", "shown").await;
+        let found = admin.producer_connections("senders", "shown").await;
         let found = found.unwrap();
-        assert_eq!(found.extras.of(&found.connection_set[0]), "V4_9_8");
+        assert_eq!(found.client_versions.of(&found.connection_set[0]), "V4_9_8");
     }
 }

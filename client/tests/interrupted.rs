@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use minimq_client::{Client, ErrorKind, Message, Producer, Result, TransactionState};
+use minimq_client::{Client, Error, ErrorKind, Message, Producer, Result, TransactionState};
 use minimq_protocol::Command;
 use minimq_protocol::body::{
     BrokerData, ClusterInfo, DeployedFilters, SubscriptionGroupConfig, TopicConfig,
@@ -182,7 +182,6 @@ at_each_step! {
     send_batched: |pair| pair.producer.send_batched(message());
     send_keyed_batched: |pair| pair.producer.send_keyed_batched("key", message());
     begin: |pair| pair.producer.begin(message());
-    send_in_transaction: |pair| pair.producer.send_in_transaction(message(), async |_| TransactionState::Commit);
     request_a_reply: |pair| pair.producer.request(message(), TIMEOUT);
     recall: |pair| pair.producer.recall(&recall_handle());
     put_kv: |pair| pair.client.admin().put_kv("space", "key", "value");
@@ -195,6 +194,25 @@ at_each_step! {
     clone_offsets: |pair| pair.client.admin().clone_offsets("G", "H", None, true);
     deploy_filter: |pair| pair.client.admin().deploy_filter("filter", "module");
     move_to_dead_letters: |pair| pair.client.admin().move_to_dead_letters("G", &queue(0), 0);
+}
+
+#[tokio::test]
+async fn send_in_transaction() {
+    check_each_step(async |pair: &Pair| {
+        let has_run = Cell::new(false);
+        let local = async |_| {
+            has_run.set(true);
+            TransactionState::Commit
+        };
+        match pair.producer.send_in_transaction(message(), local).await {
+            Err(error) if has_run.get() => {
+                assert!(!error.is_retryable() && !error.never_sent(), "{error}");
+                Ok(())
+            }
+            sent => sent.map(drop),
+        }
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -252,7 +270,7 @@ async fn a_change_without_any_master_fails_and_is_retryable() {
 }
 
 async fn payer(client: &Client) -> Producer {
-    let builder = client.producer("payer").timeout(WAIT.0);
+    let builder = client.producer("payer");
     let builder = builder.transaction_checker(|_| async { TransactionState::Commit });
     builder.build().await.unwrap()
 }
@@ -268,7 +286,7 @@ async fn lose(server: &Fake, client: &Client) {
 }
 
 #[tokio::test]
-async fn a_transaction_whose_local_part_has_run_returns_its_state() {
+async fn a_transaction_whose_end_is_lost_fails_unless_it_was_left_to_the_checker() {
     for state in [
         TransactionState::Commit,
         TransactionState::Rollback,
@@ -284,7 +302,13 @@ async fn a_transaction_whose_local_part_has_run_returns_its_state() {
             .await
             .send_in_transaction(message(), local)
             .await;
-        assert_eq!(sent.unwrap().1, state);
+        match state {
+            TransactionState::Unknown => assert_eq!(sent.unwrap().1, state),
+            _ => assert!(
+                matches!(sent, Err(Error::TransactionLeftOpen { .. })),
+                "{sent:?}"
+            ),
+        }
     }
 }
 
@@ -303,10 +327,12 @@ async fn an_unconfirmed_half_message_is_rolled_back_without_the_local_part() {
         .await
         .send_in_transaction(message(), local)
         .await;
-    assert_eq!(
-        (sent.unwrap().1, has_run.get()),
-        (TransactionState::Rollback, false)
-    );
+    assert!(matches!(sent, Err(Error::Unconfirmed { .. })), "{sent:?}");
+    assert!(!has_run.get());
+    let is_rollback = |end: &Command| end.ext.get("commitOrRollback") == Some("12");
+    server
+        .first("the rollback", request::END_TRANSACTION, is_rollback)
+        .await;
 }
 
 #[tokio::test]
@@ -364,7 +390,7 @@ async fn an_acknowledgement_whose_answer_is_lost_was_sent() {
         })
         .await;
         // This ends the attempts.
-        receiver.shutdown().await;
+        _ = receiver.stop().await;
     });
     let error = acknowledged.unwrap_err();
     assert!(!error.never_sent() && error.is_retryable(), "{error}");
@@ -385,7 +411,7 @@ async fn acknowledgements_that_reach_one_of_two_brokers_were_sent() {
     let receiver = scene.receiving().await.start().await.unwrap();
     let messages: Vec<_> = ends(receiver.messages().take(2).map(Result::unwrap).collect()).await;
     // After the stop, no request is repeated.
-    receiver.shutdown().await;
+    _ = receiver.stop().await;
     scene.cluster.stop_second_broker().await;
     let error = receiver.ack_all(&messages).await.unwrap_err();
     assert!(!error.never_sent() && error.is_retryable(), "{error}");

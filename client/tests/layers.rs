@@ -1,9 +1,31 @@
-//! The files of the consumers import each other in one direction only.
+//! The client's modules import each other in one direction only.
 
 use minimq_testkit::layers::{Order, SourceTree};
 
+/// The crate's subjects, from the bottom up.
+const SUBJECTS: &[&str] = &[
+    "system",
+    "receipt",
+    "error",
+    "settings",
+    "message",
+    "routes",
+    "connection",
+    "observing",
+    "producer",
+    "admin",
+    "consumer",
+    "client",
+    "blocking",
+    "protocol",
+    "internal",
+    "examples",
+];
+
 /// The files of `src/consumer`, from the bottom up.
 const ORDER: &[&str] = &[
+    "process_queue",
+    "rebalance",
     "outcome",
     "failure",
     "settings",
@@ -40,7 +62,9 @@ const ORDER: &[&str] = &[
     "pulling/polls",
     "pulling",
     "receiving/unsettled",
+    "receiving/pace",
     "receiving/receipt",
+    "receiving/ack_queue",
     "receiving/taken",
     "receiving/source",
     "receiving/inbox",
@@ -76,6 +100,13 @@ fn pulling_and_receiving_never_import_each_other() {
 }
 
 #[test]
-fn the_files_of_the_producer_form_no_circle() {
-    SourceTree::of_folder(env!("CARGO_MANIFEST_DIR"), "producer").assert_no_cycle();
+fn no_subject_imports_one_above_it() {
+    SourceTree::of_crate(env!("CARGO_MANIFEST_DIR")).assert_follows(Order(SUBJECTS));
+}
+
+#[test]
+fn the_files_of_a_subject_form_no_circle() {
+    for folder in ["routes", "connection", "observing", "producer"] {
+        SourceTree::of_folder(env!("CARGO_MANIFEST_DIR"), folder).assert_no_cycle();
+    }
 }

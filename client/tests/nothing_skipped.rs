@@ -12,7 +12,7 @@ use crate::support::{Cluster, Seen, WAIT};
 const TOPIC: &str = "orders";
 const OFTEN: Duration = Duration::from_millis(100);
 
-/// No queue with messages counts as being in memory, so the broker lets a new group start at its end.
+/// No queue with messages counts as being in memory, so no rule for young topics hides a skipped message.
 async fn start() -> (Cluster, Client) {
     let cluster = Cluster::start_with(&[("accessMessageInMemoryMaxRatio", "0")]).await;
     cluster.topic(TOPIC, 1).await;
@@ -59,7 +59,7 @@ async fn a_consumer_of_an_empty_queue_gets_what_was_sent_while_it_was_away() {
         consumer.assignment().contains(&queue)
     })
     .await;
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
     send(
         &client,
         &producer(&client, "shop").await,
@@ -114,7 +114,7 @@ async fn a_running_consumer_gets_all_of_a_topic_that_was_made_again() {
             WAIT.until_async("its offset in the new topic", is_stored)
                 .await;
         }
-        consumer.shutdown().await;
+        _ = consumer.stop().await;
     }))
     .await;
 }
@@ -145,7 +145,7 @@ async fn an_added_queue_or_broker_is_read_from_the_beginning() {
         send(&client, &producer, &first, "first").await;
         until_seen(&seen, "first").await;
         if how == "stopped" {
-            consumer.shutdown().await;
+            _ = consumer.stop().await;
         }
 
         if broker == "broker-b" {
@@ -201,13 +201,13 @@ async fn an_added_queue_or_broker_is_read_from_the_beginning() {
         }
         until_seen(&seen, &body).await;
         assert_eq!(seen.count("before the group"), 0);
-        consumer.shutdown().await;
+        _ = consumer.stop().await;
     });
     futures_util::future::join_all(checks).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_strict_order_a_key_waits_for_its_broker_or_fails() {
+async fn a_key_waits_for_its_broker_or_fails() {
     let mut cluster = Cluster::start().await;
     cluster.start_second_broker().await;
     cluster.topic(TOPIC, 2).await;
@@ -217,15 +217,9 @@ async fn with_strict_order_a_key_waits_for_its_broker_or_fails() {
         .build()
         .await
         .unwrap();
-    let strict = |group: &str, timeout| {
-        client
-            .producer(group)
-            .strict_order(true)
-            .timeout(timeout)
-            .build()
-    };
-    let patient = strict("patient", WAIT.0).await.unwrap();
-    let hasty = strict("hasty", Duration::from_millis(500)).await.unwrap();
+    let producer = |group: &str, timeout| client.producer(group).timeout(timeout).build();
+    let patient = producer("patient", WAIT.0).await.unwrap();
+    let hasty = producer("hasty", Duration::from_millis(500)).await.unwrap();
     let send = async |producer: &Producer, key: &str| {
         let sent = producer.send_keyed(key, Message::new(TOPIC, "x")).await?;
         Ok::<_, Error>((sent.queue.broker_name, sent.queue.queue_id))
@@ -246,6 +240,14 @@ async fn with_strict_order_a_key_waits_for_its_broker_or_fails() {
     let meanwhile = async {
         assert_eq!(send(&patient, "1").await.unwrap(), near);
         send(&hasty, "3").await.unwrap_err();
+        // A producer that has never seen the second broker knows its queues too.
+        let late_client = cluster.client_builder().build().await.unwrap();
+        let late = late_client
+            .producer("late")
+            .timeout(Duration::from_millis(500));
+        let late = late.build().await.unwrap();
+        let error = send(&late, "3").await.unwrap_err();
+        assert!(error.never_sent(), "{error}");
         cluster.start_second_broker().await;
     };
     let (waited, ()) = tokio::join!(send(&patient, "3"), meanwhile);

@@ -56,7 +56,7 @@ async fn after_messages_the_next_pull_waits_for_the_pause() {
             }
             assert_eq!(pulls(&fake), 1);
         }
-        consumer.shutdown().await;
+        consumer.stop().await.unwrap();
     }
 }
 
@@ -79,7 +79,7 @@ async fn queues_are_assigned_again_at_the_configured_interval() {
     fake.members(&[&own, "z"]);
     WAIT.until_async("half is given away", async || assigned() < 5)
         .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use minimq_client::{ConsumerState, ConsumerStatus, PushConsumer};
-use minimq_protocol::body::{FullGroup, SubscriptionGroupConfig};
+use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::code::{request, response};
 
 use crate::support::applications::reading;
@@ -40,7 +40,7 @@ async fn pause_and_resume(scene: &Scene, consumer: PushConsumer, jobs: Jobs) {
         .await;
     jobs.release();
     WAIT.until_async("the running call is committed", async || {
-        consumer.commit().await;
+        consumer.commit().await.unwrap();
         scene.committed().await > 0
     })
     .await;
@@ -110,10 +110,10 @@ async fn a_broker_is_asked_each_second_while_its_messages_are_held_unless_it_can
 async fn a_pause_outlasts_errors_of_the_broker_but_not_its_group() {
     let (fake, jobs) = (Fake::start("broker-a").await, Jobs::default());
     fake.script(ASK, |_| {
-        let group = FullGroup::from(SubscriptionGroupConfig {
+        let group = SubscriptionGroupConfig {
             consume_enable: false,
             ..SubscriptionGroupConfig::new("G")
-        });
+        };
         Reply::With(Box::new(move |answer| answer.with_body(group.to_wire())))
     });
     let builder = reading(&fake.client().await, "G", "T").concurrency(1);

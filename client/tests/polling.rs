@@ -66,7 +66,7 @@ async fn a_polled_consumer_commits_and_seeks() {
     assert!(consumer.seek(&queue, 11).await.is_err());
     consumer.seek_to_begin(&queue).await.unwrap();
     assert_eq!(consumer.poll(POLL).await.unwrap()[0].queue_offset(), 0);
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
     assert!(consumer.poll(POLL).await.is_err());
 }
 
@@ -91,7 +91,7 @@ async fn a_stream_commits_only_acknowledged_messages() {
     let kept = stream.next().await.unwrap();
     stream.next().await.unwrap().ack();
     assert_eq!(kept.queue_offset(), 1);
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
     assert!(stream.next().await.is_none());
     let consumer = start().await;
     let next = consumer.messages().next().await.unwrap();
@@ -99,7 +99,7 @@ async fn a_stream_commits_only_acknowledged_messages() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_poll_finishes_the_previous_messages_and_a_shutdown_the_last_ones() {
+async fn each_poll_finishes_the_previous_messages_and_a_commit_the_last_ones() {
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
     filled(&cluster, &client, "auto", 1, 10).await;
@@ -118,7 +118,8 @@ async fn each_poll_finishes_the_previous_messages_and_a_shutdown_the_last_ones()
     assert_eq!(consumer.positions()[&queue], 0);
     assert_eq!(offsets(&consumer.poll(POLL).await.unwrap()), [3, 4, 5]);
     assert_eq!(consumer.positions()[&queue], 3);
-    consumer.shutdown().await;
+    consumer.commit().await.unwrap();
+    consumer.stop().await.unwrap();
     let admin = client.admin();
     let stored = admin.consumer_offset("auto-consumer", &queue).await;
     assert_eq!(stored.unwrap(), Some(6));
@@ -134,7 +135,7 @@ async fn each_poll_finishes_the_previous_messages_and_a_shutdown_the_last_ones()
     .await;
     let consumer = start().await;
     assert_eq!(offsets(&consumer.poll(POLL).await.unwrap()), [6, 7, 8]);
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -179,7 +180,7 @@ async fn queues_can_be_assigned_again_and_listed() {
     );
     let error = consumer.seek(&queue(0), 0).await.unwrap_err();
     assert!(!error.is_retryable(), "{error}");
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -197,7 +198,7 @@ async fn topics_can_be_subscribed_to_while_running() {
     consumer.subscribe("late", "*").await.unwrap();
     assert_eq!(consumer.poll(POLL).await.unwrap()[0].topic(), "late");
     assert!(consumer.assign([]).is_err(), "it shares queues");
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 /// A seek commits the new offset, and then continues there. It must also end if the queue is released in between.
@@ -236,7 +237,7 @@ async fn a_seek_ends_even_if_its_queue_is_released_meanwhile() {
     ended.expect("the seek ends").unwrap().unwrap();
     WAIT.until_async("it has no queue", async || consumer.assignment().is_empty())
         .await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -261,7 +262,7 @@ async fn a_seek_returns_an_error_if_its_queue_was_released() {
     fake.answer_one();
     let error = seeking.await.unwrap().unwrap_err().to_string();
     assert!(error.contains("not assigned"), "{error}");
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -287,18 +288,16 @@ async fn seeks_end_during_continuous_rebalancing() {
         sought.expect("the seek ends").unwrap();
     }
     sharing.abort();
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
-/// A broker starts a new group at the beginning of a queue whose first message is still in memory. With
-/// `accessMessageInMemoryMaxRatio=0`, no message counts as being in memory.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_group_begins_at_the_end() {
-    let cluster = Cluster::start_with(&[("accessMessageInMemoryMaxRatio", "0")]).await;
+async fn a_new_group_begins_at_the_end_if_it_asks_for_that() {
+    let cluster = Cluster::start().await;
     let client = cluster.client().await;
     filled(&cluster, &client, "end", 1, 3).await;
     let consumer = client.pull_consumer("end-consumer").subscribe("end", "*");
-    let consumer = consumer.start().await.unwrap();
+    let consumer = consumer.start_from(StartFrom::End).start().await.unwrap();
     WAIT.until_async("it has the queue", async || {
         consumer.assignment().len() == 1
     })
@@ -310,5 +309,5 @@ async fn a_new_group_begins_at_the_end() {
         (offsets(&polled), &polled[0].body()[..]),
         (vec![3], &b"new"[..])
     );
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }

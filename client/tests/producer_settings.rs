@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use minimq_client::{Batching, Client, Error, Message, ProducerBuilder, SendStatus};
+use minimq_client::{
+    Batching, Client, CompressionType, Error, Message, ProducerBuilder, SendReceipt,
+    UnconfirmedReason,
+};
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::properties::Properties;
@@ -51,15 +54,12 @@ fn sends(fake: &Fake) -> Vec<Command> {
 async fn attempts(
     fake: &Fake,
     builder: ProducerBuilder,
-) -> (minimq_client::Result<SendStatus>, usize) {
+) -> (minimq_client::Result<SendReceipt>, usize) {
     let before = sends(fake).len();
     let producer = builder.build().await.unwrap();
     let sent = producer.send(message("x")).await;
     producer.shutdown().await;
-    (
-        sent.map(|receipt| receipt.status),
-        sends(fake).len() - before,
-    )
+    (sent, sends(fake).len() - before)
 }
 
 #[tokio::test]
@@ -78,7 +78,8 @@ async fn a_send_that_times_out_is_attempted_again() {
         .attempt_timeout(PATIENCE);
     let (sent, count) =
         timing_out(PATIENCE, || fake.waiting() == 1, attempts(&fake, producer)).await;
-    assert_eq!((sent.unwrap(), count), (SendStatus::Stored, 2));
+    sent.unwrap();
+    assert_eq!(count, 2);
     let keys: BTreeSet<_> = sends(&fake)
         .iter()
         .map(|send| property(send, "UNIQ_KEY"))
@@ -101,17 +102,27 @@ async fn a_send_that_times_out_is_attempted_again() {
 async fn an_unconfirmed_message_is_sent_again_only_if_configured() {
     let (fake, client) = start().await;
     let unconfirmed = [
-        (response::FLUSH_DISK_TIMEOUT, SendStatus::FlushTimeout),
-        (response::FLUSH_SLAVE_TIMEOUT, SendStatus::SlaveTimeout),
-        (response::SLAVE_NOT_AVAILABLE, SendStatus::NoSlave),
+        (
+            response::FLUSH_DISK_TIMEOUT,
+            UnconfirmedReason::FlushTimeout,
+        ),
+        (
+            response::FLUSH_SLAVE_TIMEOUT,
+            UnconfirmedReason::SlaveTimeout,
+        ),
+        (response::SLAVE_NOT_AVAILABLE, UnconfirmedReason::NoSlave),
     ];
     let producer = || client.producer("unconfirmed").timeout(LONG);
-    for (code, status) in unconfirmed {
+    let reason_of = |sent: minimq_client::Result<SendReceipt>| match sent {
+        Err(Error::Unconfirmed { reason, .. }) => reason,
+        other => panic!("{other:?}"),
+    };
+    for (code, reason) in unconfirmed {
         fake.script(request::SEND_MESSAGE_V2, move |_| Reply::Code(code));
         let (sent, count) = attempts(&fake, producer()).await;
-        assert_eq!((sent.unwrap(), count), (status, 1));
-        let (sent, count) = attempts(&fake, producer().retry_if_unconfirmed(true)).await;
-        assert_eq!((sent.unwrap(), count), (status, 3), "it is stored at least");
+        assert_eq!((reason_of(sent), count), (reason, 1));
+        let (sent, count) = attempts(&fake, producer().retry_codes([code])).await;
+        assert_eq!((reason_of(sent), count), (reason, 3));
         let mut first = true;
         fake.script(request::SEND_MESSAGE_V2, move |_| {
             match std::mem::take(&mut first) {
@@ -119,8 +130,9 @@ async fn an_unconfirmed_message_is_sent_again_only_if_configured() {
                 false => Reply::Usual,
             }
         });
-        let (sent, count) = attempts(&fake, producer().retry_if_unconfirmed(true)).await;
-        assert_eq!((sent.unwrap(), count), (SendStatus::Stored, 2));
+        let (sent, count) = attempts(&fake, producer().retry_codes([code])).await;
+        sent.unwrap();
+        assert_eq!(count, 2);
     }
 }
 
@@ -181,21 +193,19 @@ async fn a_send_waits_until_the_new_master_takes_it() {
     let producer = client.producer("patient").retries(0).timeout(LONG);
     let producer = producer.build().await.unwrap();
     let queues = producer.queues("topic").await.unwrap();
-    for remark in [
-        "This broker is a slave (brokerRole): its master takes the messages",
-        "the broker at b:1 becomes master in the place of this one",
-    ] {
-        let mut refusals = 0;
-        fake.script(request::SEND_MESSAGE_V2, move |_| {
-            refusals += 1;
-            match refusals {
-                ..5 => Reply::Refusal(response::SERVICE_NOT_AVAILABLE, remark),
-                _ => Reply::Usual,
-            }
-        });
-        // A message for a certain queue waits too, since nothing was stored.
-        producer.send_to(&queues[0], message("x")).await.unwrap();
-    }
+    let mut refusals = 0;
+    fake.script(request::SEND_MESSAGE_V2, move |_| {
+        refusals += 1;
+        match refusals {
+            ..5 => Reply::With(Box::new(|mut answer| {
+                answer.code = response::SERVICE_NOT_AVAILABLE;
+                answer.with_ext("refusal", "notMaster")
+            })),
+            _ => Reply::Usual,
+        }
+    });
+    // A message for a certain queue waits too, since nothing was stored.
+    producer.send_to(&queues[0], message("x")).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -390,20 +400,14 @@ async fn a_message_arrives_with_all_its_data() {
     let producer = client.producer("carrier").build().await.unwrap();
     let full = message("x").tag("t").key("k1").key("k2").flag(7);
     producer
-        .send(full.property("p", "v").delay_level(3).no_wait())
+        .send(full.property("p", "v").delay_level(3))
         .await
         .unwrap();
     producer.send(message("x")).await.unwrap();
     let sent = sends(&fake);
     let of = |name| property(&sent[0], name);
     assert_eq!(field(&sent[0], FLAG), "7");
-    for (name, value) in [
-        ("TAGS", "t"),
-        ("KEYS", "k1 k2"),
-        ("p", "v"),
-        ("DELAY", "3"),
-        ("WAIT", "false"),
-    ] {
+    for (name, value) in [("TAGS", "t"), ("KEYS", "k1 k2"), ("p", "v"), ("DELAY", "3")] {
         assert_eq!(of(name).as_deref(), Some(value), "{name}");
     }
     assert_eq!(property(&sent[1], "WAIT").as_deref(), Some("true"));
@@ -411,23 +415,25 @@ async fn a_message_arrives_with_all_its_data() {
     assert_eq!(field(&sent[1], FLAG), "0");
 }
 
+/// Random bytes, which no compression makes shorter.
+fn noise(len: usize) -> Vec<u8> {
+    let mut state = 1u64;
+    let next = |_| {
+        state = state
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        (state >> 56) as u8
+    };
+    (0..len).map(next).collect()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn bodies_are_compressed_above_the_configured_size_if_they_become_smaller() {
     let (fake, client) = start().await;
     let zeros = |length: usize| Message::new("topic", vec![0; length]);
-    // Random bytes, which no compression makes shorter.
-    let mut state = 1u64;
-    let noise: Vec<u8> = (0..500)
-        .map(|_| {
-            state = state
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1);
-            (state >> 56) as u8
-        })
-        .collect();
     let producer = client.producer("small").compress_from(100);
     let producer = producer.build().await.unwrap();
-    for plain in [zeros(99), Message::new("topic", noise)] {
+    for plain in [zeros(99), Message::new("topic", noise(500))] {
         let body = plain.body().clone();
         producer.send(plain).await.unwrap();
         let sent = sends(&fake).pop().unwrap();
@@ -441,6 +447,77 @@ async fn bodies_are_compressed_above_the_configured_size_if_they_become_smaller(
     let never = never.build().await.unwrap();
     never.send(zeros(100_000)).await.unwrap();
     assert_eq!(sends(&fake).pop().unwrap().body.len(), 100_000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn by_default_each_body_is_a_whole_stream_of_the_fastest_zlib() {
+    let (fake, client) = start().await;
+    let producer = client.producer("fast").timeout(LONG).build().await.unwrap();
+    for (word, count) in [("one", 2000), ("two", 20_000), ("three", 200_000)] {
+        let body = word.repeat(count);
+        producer.send(message(&body)).await.unwrap();
+        let sent = sends(&fake).pop().unwrap().body;
+        // The second byte of the header names the level.
+        assert_eq!(sent[..2], [0x78, 0x01]);
+        let plain = CompressionType::Zlib.decompress(&sent, body.len());
+        assert!(plain.unwrap() == body.as_bytes());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_body_whose_sample_does_not_shrink_is_not_compressed() {
+    let (fake, client) = start().await;
+    let producer = client
+        .producer("sampled")
+        .timeout(LONG)
+        .build()
+        .await
+        .unwrap();
+    // The whole would shrink by its header.
+    let image = [vec![0; 7000], noise(60_000)].concat();
+    producer.send(Message::new("topic", image)).await.unwrap();
+    assert_eq!(field(&sends(&fake).pop().unwrap(), SYS_FLAG), "0");
+    let text = [noise(7000), vec![0; 60_000]].concat();
+    producer.send(Message::new("topic", text)).await.unwrap();
+    assert_ne!(field(&sends(&fake).pop().unwrap(), SYS_FLAG), "0");
+}
+
+#[test]
+fn a_large_body_waits_for_a_blocking_thread_unless_a_send_could_overtake_it_in_its_queue() {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder
+        .max_blocking_threads(1)
+        .enable_all()
+        .build()
+        .unwrap();
+    runtime.block_on(async {
+        let (fake, client) = start().await;
+        let producer = client
+            .producer("large")
+            .timeout(LONG * 10)
+            .build()
+            .await
+            .unwrap();
+        producer.warm_up(&["topic"]).await.unwrap();
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        tokio::task::spawn_blocking(move || released.recv());
+        let large = |flag| Message::new("topic", vec![0; 1 << 20]).flag(flag);
+        let small = |flag| message("x").flag(flag);
+        let keyed = async {
+            let first = producer.send_keyed("key", large(1));
+            let second = producer.send_keyed("key", small(2));
+            tokio::try_join!(biased; first, second).unwrap();
+            drop(release);
+        };
+        let (unordered, ()) = tokio::join!(biased; producer.send(large(3)), keyed);
+        unordered.unwrap();
+        let sent = sends(&fake);
+        assert_eq!(
+            Vec::from_iter(sent.iter().map(|send| field(send, FLAG))),
+            ["1", "2", "3"]
+        );
+        assert!(sent.iter().all(|send| send.body.len() < 100_000));
+    });
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -555,7 +632,7 @@ async fn a_value_that_cannot_work_is_refused_by_its_name() {
         assert_eq!(refused_setting(builder.build().await), name);
     }
     let builder = || client.producer("refused");
-    let zlib = minimq_client::CompressionType::Zlib;
+    let zlib = CompressionType::Zlib;
     for (name, builder) in [
         ("timeout", builder().timeout(zero)),
         ("attempt_timeout", builder().attempt_timeout(zero)),
@@ -602,6 +679,7 @@ async fn the_largest_values_mean_no_limit() {
         .await
         .unwrap();
     producer.send(message("x")).await.unwrap();
+    producer.send_keyed("key", message("x")).await.unwrap();
     producer.send_oneway(message("x")).await.unwrap();
     let beyond_a_frame = producer
         .send(Message::new("topic", vec![0; 32 << 20]))

@@ -94,7 +94,7 @@ async fn messages_are_acknowledged_extended_retried_and_rejected_one_by_one() {
     // Each dead letter has its number of attempts and its last error.
     assert_eq!((&dead["c"], dead["e"].0), (&(1, "no use".to_owned()), 2));
     until_consumed(&client).await;
-    receiver.shutdown().await;
+    receiver.stop().await.unwrap();
     assert!(stream.next().await.is_none());
 }
 
@@ -121,7 +121,7 @@ async fn more_members_than_queues_get_work_and_a_member_that_leaves_gives_its_me
         members.push((member.await.unwrap(), own));
     }
     WAIT.until("a message for each", || seen.len() == 3);
-    members[0].0.shutdown().await;
+    members[0].0.stop().await.unwrap();
     gate.add_permits(9);
     until_consumed(&client).await;
     assert_eq!(
@@ -177,7 +177,7 @@ async fn a_group_that_has_pulled_receives_its_retries_from_both_brokers_and_afte
     WAIT.until("the first attempt", || {
         seen.len() > 0 && pulling.unfinished() == 0
     });
-    pulling.shutdown().await;
+    pulling.stop().await.unwrap();
     cluster.start_second_broker().await;
     cluster.topic("T", 1).await;
     let receiver = receiver(&client).start().await.unwrap();

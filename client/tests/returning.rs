@@ -79,7 +79,7 @@ async fn every_kind_of_consumer_finds_a_broker_that_its_route_had_lost() {
     send(&cluster, "broker-b", "after").await;
     SOON.until_async("all read again", async || seen.count("after") >= 3)
         .await;
-    pull.shutdown().await;
+    _ = pull.stop().await;
 }
 
 #[tokio::test]

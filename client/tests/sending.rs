@@ -100,7 +100,7 @@ async fn every_kind_of_send_arrives_once() {
     .await;
     assert_eq!(seen.count(&long), 1);
     assert!(seen.bodies().iter().all(|body| seen.count(body) == 1));
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
     client.shutdown().await;
     assert!(matches!(
         producer.send(message("late")).await,

@@ -45,7 +45,7 @@ async fn consumers_read_from_a_slave_while_its_master_is_away() {
     let consumer = counting(&client, "billing", "orders", Filter::all(), &seen).await;
     WAIT.until_async("all are consumed", async || seen.len() == 10)
         .await;
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
     slave.stop().await;
 }
 
@@ -68,6 +68,6 @@ async fn a_master_sends_consumers_that_are_far_behind_to_its_slave() {
     WAIT.until_async("all are consumed", async || seen.len() == 300)
         .await;
     assert!(messages_read_from(&client, &slave).await > 0);
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
     slave.stop().await;
 }

@@ -133,6 +133,20 @@ async fn a_missing_right_fails_ready() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_missing_right_fails_a_poll() {
+    let guarded = Guarded::start().await;
+    let client = signed(&guarded.cluster, "sender-account", SECRET).await;
+    let consumer = client
+        .pull_consumer("G")
+        .subscribe("T", "*")
+        .start()
+        .await
+        .unwrap();
+    let error = consumer.poll(WAIT.0).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::PermissionDenied);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn consumers_recover_when_the_provider_has_the_right_secret() {
     let guarded = Guarded::start().await;
     let (secret, current) = tokio::sync::watch::channel("wrong-secret");

@@ -2,7 +2,7 @@
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use minimq_client::{ConsumerState, StreamExt};
+use minimq_client::{ConsumerState, Error, StreamExt};
 use tokio::time::timeout;
 
 use crate::support::applications::reading;
@@ -12,7 +12,7 @@ use crate::support::scene::{LONG, SHORT, Scene};
 use crate::support::{WAIT, ends};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stop_leaves_the_last_poll_and_shutdown_commits_it() {
+async fn stop_leaves_the_last_poll() {
     let scene = Scene::start(1, 0..3).await;
     let poll_twice = async || {
         let consumer = scene.polling().await.start().await.unwrap();
@@ -23,8 +23,48 @@ async fn stop_leaves_the_last_poll_and_shutdown_commits_it() {
     };
     poll_twice().await.stop().await.unwrap();
     assert_eq!(scene.committed().await, 1);
-    poll_twice().await.shutdown().await;
-    assert_eq!(scene.committed().await, 3);
+    poll_twice().await.stop().await.unwrap();
+    assert_eq!(scene.committed().await, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stop_waits_for_a_poll_in_work() {
+    let scene = Scene::start(1, 0..2).await;
+    let consumer = scene.polling().await.drain(LONG).start().await.unwrap();
+    let in_work = consumer.poll(WAIT.0).await.unwrap();
+    let mut stop = consumer.stop().boxed();
+    timeout(5 * SHORT, &mut stop).await.unwrap_err();
+    assert!(matches!(consumer.poll(WAIT.0).await, Err(Error::Closed)));
+    ends(stop).await.unwrap();
+    assert_eq!((in_work.len(), scene.committed().await), (1, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stop_waits_for_a_streamed_message_in_work() {
+    let scene = Scene::start(1, 0..2).await;
+    let consumer = scene.polling().await.drain(LONG).start().await.unwrap();
+    let mut messages = consumer.messages();
+    let in_work = messages.next().await.unwrap();
+    let dropped = messages.next().await.unwrap();
+    let mut stop = consumer.stop().boxed();
+    timeout(5 * SHORT, &mut stop).await.unwrap_err();
+    in_work.ack();
+    drop(dropped);
+    ends(stop).await.unwrap();
+    assert_eq!(scene.committed().await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stop_waits_for_a_received_message_in_work() {
+    let scene = Scene::start(1, 0..1).await;
+    let builder = scene.receiving().await.renew(true).drain(LONG);
+    let receiver = builder.start().await.unwrap();
+    let in_work = receiver.receive(1, WAIT.0).await.unwrap();
+    let mut stop = receiver.stop().boxed();
+    timeout(5 * SHORT, &mut stop).await.unwrap_err();
+    receiver.ack_all(&in_work).await.unwrap();
+    ends(stop).await.unwrap();
+    assert_eq!(scene.committed().await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -36,7 +76,7 @@ async fn every_caller_waits_for_the_handlers() {
     jobs.until_running(2).await;
     let mut callers = [
         consumer.stop().map(Result::unwrap).boxed(),
-        consumer.shutdown().boxed(),
+        consumer.stop().map(Result::unwrap).boxed(),
         client.shutdown().boxed(),
     ];
     for caller in &mut callers {

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use minimq_client::{
     Client, ConsumerState, ConsumerStatus, Delivery, Error, Receiver, StartFrom, StreamExt,
 };
-use minimq_protocol::body::{FullGroup, SubscriptionGroupConfig};
+use minimq_protocol::body::SubscriptionGroupConfig;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -35,7 +35,6 @@ enum Case {
     PollIsNotCommitted,
     StreamHolds,
     ReceiverHolds,
-    ReceiverDrops,
     OrderedReceiverRetries,
     OrderedReceiverLetsExpire,
     ReceiverOfOrderedGroupRetries,
@@ -55,7 +54,6 @@ impl Case {
             Self::PollIsNotCommitted,
             Self::StreamHolds,
             Self::ReceiverHolds,
-            Self::ReceiverDrops,
             Self::OrderedReceiverRetries,
             Self::OrderedReceiverLetsExpire,
             Self::ReceiverOfOrderedGroupRetries,
@@ -190,12 +188,10 @@ fn stall_reason(status: ConsumerStatus) -> Option<String> {
 async fn every_kind_of_consumer_reports_a_stuck_message_until_it_is_done() {
     let (scene, repair) = (Scene::start(1, 0..1).await, CancellationToken::new());
     let admin = scene.client.admin();
-    let mut ordered = FullGroup::from(SubscriptionGroupConfig::new(
-        Case::ReceiverOfOrderedGroupRetries.group(),
-    ));
-    ordered.extras.consume_message_orderly = Some(true);
+    let mut ordered = SubscriptionGroupConfig::new(Case::ReceiverOfOrderedGroupRetries.group());
+    ordered.consume_message_orderly = Some(true);
     admin
-        .create_full_group(&scene.cluster.broker_addr(), &ordered)
+        .create_group(&scene.cluster.broker_addr(), &ordered)
         .await
         .unwrap();
     let start = async |case| (case, start(&scene.client, case, repair.clone()).await);
@@ -225,9 +221,6 @@ async fn every_kind_of_consumer_reports_a_stuck_message_until_it_is_done() {
     assert_eq!(Vec::from_iter(silent.iter().map(|(case, _)| *case)), []);
 
     repair.cancel();
-    // A dropped message stays invisible for an hour, so the repair cannot reach it.
-    let (group, queue) = (Case::ReceiverDrops.group(), crate::support::scene::queue(0));
-    admin.move_to_dead_letters(&group, &queue, 0).await.unwrap();
     for (case, status) in consumers {
         WAIT.until_async(&format!("{case:?} is ready"), async || {
             status().state == ConsumerState::Ready

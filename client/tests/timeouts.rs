@@ -121,11 +121,12 @@ async fn the_wait_for_the_deduplication_lookup_of_another_send_counts() {
     other.hang();
     tokio::time::pause();
     let short = Duration::from_millis(300);
-    tokio::join!(
-        biased;
-        assert_fails_within(TIMEOUT, producer.send(message().dedup_id("a"))),
-        assert_fails_within(short, producer.request(message().dedup_id("b"), short)),
-    );
+    // The first send looks the window up when its first attempt has timed out.
+    let second = async {
+        tokio::time::advance(TIMEOUT / 3 + MARGIN).await;
+        assert_fails_within(short, producer.request(message(), short)).await;
+    };
+    tokio::join!(biased; assert_fails_within(TIMEOUT, producer.send(message())), second);
 }
 
 /// A producer whose broker has lost its master according to another topic's route, and whose name server hangs.

@@ -71,7 +71,7 @@ impl Ends {
     }
 
     async fn end(self) {
-        self.consumer.shutdown().await;
+        self.consumer.stop().await.unwrap();
         for client in self.clients {
             client.shutdown().await;
         }

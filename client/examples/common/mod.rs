@@ -4,7 +4,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, bail};
-use minimq_client::{Client, StartFrom};
+use minimq_client::Client;
 
 /// A client for the cluster at `NAMESRV_ADDR`, or on this machine. The client's log goes to standard error. It shows,
 /// for example, why a handler failed.
@@ -28,9 +28,6 @@ pub fn now_ms() -> i64 {
 pub fn own(name: &str) -> String {
     format!("{name}-{}-{}", std::process::id(), now_ms())
 }
-
-/// Consumes the whole topic, which is new in each run.
-pub const START: StartFrom = StartFrom::Beginning;
 
 /// Waits for a condition, at most 30 s.
 pub async fn wait_for(what: &str, mut holds: impl FnMut() -> bool) -> Result<()> {

@@ -9,11 +9,12 @@ use minimq_protocol::header::{
 };
 
 use super::Admin;
-use crate::core::header_of;
+use crate::error::answers::header_of;
 use crate::error::{Error, Result};
 
 /// Version of a broker's access rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct AccessVersion {
     /// The broker's name.
     pub broker_name: String,

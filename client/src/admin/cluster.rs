@@ -13,9 +13,9 @@ use minimq_protocol::header::{
 use minimq_protocol::internal::gateway::GATEWAY_FIELD;
 
 use super::Admin;
-use crate::core::{body_of, header_of};
 use crate::error::Result;
-use crate::name_servers::with_lookup_fields;
+use crate::error::answers::{body_of, header_of};
+use crate::routes::name_servers::with_lookup_fields;
 
 impl Admin {
     /// Clusters and brokers (106).
@@ -25,14 +25,6 @@ impl Admin {
             ClusterInfo::from_json,
         )
         .await
-    }
-
-    /// As [`cluster_info`](Self::cluster_info), but a mini-MQ name server also lists the names of the broker sets that
-    /// have recently lost their last broker.
-    #[doc(hidden)]
-    pub async fn cluster_info_with_absent_sets(&self) -> Result<ClusterInfo> {
-        let (info, _) = self.cluster_info_with_catalogs().await?;
-        Ok(info)
     }
 
     /// The clusters and brokers that one name server knows.

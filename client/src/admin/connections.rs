@@ -1,11 +1,8 @@
 //! Admin requests about the producers and consumers that are connected to a broker.
 
-use std::sync::Arc;
-
 use minimq_protocol::Command;
 use minimq_protocol::body::{
-    ConsumerConnection, ConsumerIdList, ConsumerRunningInfo, FullConsumerConnection,
-    FullProducerConnection, ProducerConnection, ProducerTableInfo,
+    ConsumerConnection, ConsumerIdList, ConsumerRunningInfo, ProducerConnection, ProducerTableInfo,
 };
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
@@ -25,23 +22,12 @@ impl Admin {
         group: &str,
         addr: Option<&str>,
     ) -> Result<ConsumerConnection> {
-        let full = self.full_consumer_connections(group, addr).await?;
-        Ok(Arc::unwrap_or_clone(full.base))
-    }
-
-    /// As `consumer_connections`, with each member's client library version.
-    #[doc(hidden)]
-    pub async fn full_consumer_connections(
-        &self,
-        group: &str,
-        addr: Option<&str>,
-    ) -> Result<FullConsumerConnection> {
         let addr = self.broker_for_group(group, addr).await?;
         let header = GetConsumerConnectionListRequest {
             consumer_group: group,
         };
         let request = Command::request_with(request::GET_CONSUMER_CONNECTION_LIST, &header);
-        self.fetch(&addr, request, FullConsumerConnection::from_json)
+        self.fetch(&addr, request, ConsumerConnection::from_json)
             .await
     }
 
@@ -64,23 +50,12 @@ impl Admin {
         group: &str,
         topic: &str,
     ) -> Result<ProducerConnection> {
-        let full = self.full_producer_connections(group, topic).await?;
-        Ok(Arc::unwrap_or_clone(full.base))
-    }
-
-    /// As `producer_connections`, with each member's client library version.
-    #[doc(hidden)]
-    pub async fn full_producer_connections(
-        &self,
-        group: &str,
-        topic: &str,
-    ) -> Result<FullProducerConnection> {
         let addr = self.first_broker_of(topic).await?;
         let header = GetProducerConnectionListRequest {
             producer_group: group,
         };
         let request = Command::request_with(request::GET_PRODUCER_CONNECTION_LIST, &header);
-        self.fetch(&addr, request, FullProducerConnection::from_json)
+        self.fetch(&addr, request, ProducerConnection::from_json)
             .await
     }
 

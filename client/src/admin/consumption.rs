@@ -19,8 +19,8 @@ use minimq_protocol::name::{TIMER_TOPIC, TOOLS_CONSUMER_GROUP};
 use minimq_protocol::subscription::TagExpression;
 
 use super::{Admin, Expression, PullRequest};
-use crate::Delivery;
 use crate::error::{Error, Result};
+use crate::message::delivery::Delivery;
 
 /// The broker set that stores a message. A failed lookup does not end the tracking at once, because some `TrackState`s
 /// can be determined without the set.
@@ -28,6 +28,7 @@ pub(super) type BrokerSetLookup = Result<Option<BrokerData>>;
 
 /// Whether a group has consumed a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum TrackState {
     /// The group's offset is past the message.
     Consumed,
@@ -47,6 +48,7 @@ pub enum TrackState {
 
 /// A group, and whether it has consumed a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct MessageTrack {
     /// The group.
     pub group: String,
@@ -89,6 +91,7 @@ impl Admin {
                 code: response::CONSUMER_NOT_ONLINE,
                 remark: "Not found the consumer group consume stats, because return offset table is empty, maybe the \
                          consumer not consume any message".to_owned(),
+                kind: None,
             });
         }
         Ok(all)

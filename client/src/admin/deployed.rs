@@ -16,7 +16,7 @@ use minimq_protocol::internal::verdicts::STILL_COMPILING;
 use tokio::time::Instant;
 
 use super::Admin;
-use crate::effects::SideEffects;
+use crate::error::effects::SideEffects;
 use crate::error::{Error, Result};
 
 /// How long a change waits while filter servers are compiling its module.

@@ -12,7 +12,8 @@ use super::Admin;
 const MAX_PLANNED: usize = 100_000;
 
 /// A request that a dry run did not send.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct PlannedRequest {
     /// The address to which the request would have been sent.
     pub addr: String,

@@ -8,11 +8,12 @@ use minimq_protocol::code::request;
 use minimq_protocol::header::{ElectMasterRequest, ElectMasterResponse};
 
 use super::Admin;
-use crate::core::header_of;
 use crate::error::Result;
+use crate::error::answers::header_of;
 
 /// A slave that has become master.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct ElectedMaster {
     /// The new master's role: `SYNC_MASTER` or `ASYNC_MASTER`.
     pub broker_role: String,

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 
 use super::Admin;
 use crate::error::{Error, Result};
-use crate::filter::FilterUpload;
+use crate::message::filter::FilterUpload;
 
 impl Admin {
     /// Filter servers of all brokers, by the broker's address. They are listed in the routes of topics, so this reads

@@ -1,72 +1,39 @@
-//! Admin requests that create, read and delete consumer groups at brokers. A "full" group includes the settings added
-//! by RocketMQ 5.
+//! Admin requests that create, read and delete consumer groups at brokers.
 
 use minimq_protocol::Command;
-use minimq_protocol::body::{
-    FullGroup, FullGroupTable, GroupExtras, SubscriptionGroupConfig, SubscriptionGroupWrapper,
-};
+use minimq_protocol::body::{SubscriptionGroupConfig, SubscriptionGroupWrapper};
 use minimq_protocol::code::request;
 use minimq_protocol::header::DeleteSubscriptionGroupRequest;
 use minimq_protocol::name;
 
+use super::attributes::{as_changes, keys_to_set};
 use super::{Admin, unsupported_setting};
-use crate::effects::SideEffects;
 use crate::error::Result;
+use crate::error::effects::SideEffects;
 
 impl Admin {
     /// Creates or changes a group at one broker (200).
+    ///
+    /// It sets the group's `attributes`, and keeps those that are not named. The key `-name` removes one. Fails if the
+    /// broker has ignored the settings of RocketMQ 5.
     pub async fn create_group(&self, addr: &str, group: &SubscriptionGroupConfig) -> Result<()> {
-        self.create_full_group(addr, &group.clone().into()).await
-    }
-
-    /// As [`create_group`](Self::create_group), with the settings of RocketMQ 5. Reads the group back, and fails if the
-    /// broker has ignored those settings.
-    #[doc(hidden)]
-    pub async fn create_full_group(&self, addr: &str, group: &FullGroup) -> Result<()> {
         name::check_group(&group.group_name)?;
-        let request = Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)
-            .with_body(group.to_wire());
-        self.call(addr, request).await?;
-        // Without a RocketMQ 5 setting, or in a dry run, there is nothing to verify.
-        let setting_to_name_in_error = match &group.extras {
-            _ if self.dry_run_log.is_some() => return Ok(()),
-            GroupExtras {
-                consume_message_orderly: Some(true),
-                ..
-            } => "consumeMessageOrderly",
-            GroupExtras {
-                group_retry_policy: Some(_),
-                ..
-            } => "groupRetryPolicy",
-            GroupExtras {
-                attributes: Some(_),
-                ..
-            } => "attributes",
-            _ => return Ok(()),
+        let body = SubscriptionGroupConfig {
+            attributes: group.attributes.as_ref().map(as_changes),
+            ..group.clone()
         };
-        let stored = self.full_group(addr, &group.group_name).await;
+        let request = Command::request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP)
+            .with_body(body.to_wire());
+        self.call(addr, request).await?;
+        let Some(setting) = setting_of_rocketmq_5(group).filter(|_| self.dry_run_log.is_none())
+        else {
+            return Ok(());
+        };
+        let stored = self.group_config(addr, &group.group_name).await;
         match stored.map_err(|error| SideEffects::Possible.wrap_error(error))? {
-            Some(stored) if stored.extras != GroupExtras::default() => Ok(()),
-            _ => Err(unsupported_setting(addr, setting_to_name_in_error)),
+            Some(stored) if setting_of_rocketmq_5(&stored).is_some() => Ok(()),
+            _ => Err(unsupported_setting(addr, setting)),
         }
-    }
-
-    /// All groups of a broker with the settings of RocketMQ 5 (201).
-    #[doc(hidden)]
-    pub async fn full_groups(&self, addr: &str) -> Result<FullGroupTable> {
-        let request = Command::request(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG);
-        self.fetch_with_long_timeout(addr, request, FullGroupTable::from_json)
-            .await
-    }
-
-    /// One group of a broker with the settings of RocketMQ 5, or `None` if it does not exist.
-    #[doc(hidden)]
-    pub async fn full_group(&self, addr: &str, group: &str) -> Result<Option<FullGroup>> {
-        Ok(self
-            .full_groups(addr)
-            .await?
-            .subscription_group_table
-            .remove(group))
     }
 
     /// Creates or changes a group at every master of a cluster. Returns the addresses of the brokers.
@@ -117,5 +84,18 @@ impl Admin {
         )
         .await
         .map(drop)
+    }
+}
+
+/// The name of a setting that would be lost at a broker of RocketMQ 4, if the group has one.
+fn setting_of_rocketmq_5(group: &SubscriptionGroupConfig) -> Option<&'static str> {
+    if group.consume_message_orderly == Some(true) {
+        Some("consumeMessageOrderly")
+    } else if group.group_retry_policy.is_some() {
+        Some("groupRetryPolicy")
+    } else if !keys_to_set(group.attributes.as_ref()).is_empty() {
+        Some("attributes")
+    } else {
+        None
     }
 }

@@ -11,8 +11,8 @@ use minimq_protocol::header::{
 };
 
 use super::Admin;
-use crate::core::{header_of, none_if_refused};
 use crate::error::Result;
+use crate::error::answers::{header_of, none_if_refused};
 
 const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 

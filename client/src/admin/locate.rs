@@ -6,8 +6,8 @@ use minimq_protocol::code::request;
 use minimq_protocol::internal::locate::{LocateQuery, Location, Locations};
 
 use super::Admin;
-use crate::Delivery;
 use crate::error::{Error, Result};
+use crate::message::delivery::Delivery;
 
 /// Returns the locations of the messages that match `query` at the broker `addr`.
 pub async fn locate_at(

@@ -20,10 +20,10 @@ use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{name, sys_flag};
 
 use super::Admin;
-use crate::Delivery;
-use crate::core::header_of;
+use crate::error::answers::header_of;
 use crate::error::{Error, Result};
-use crate::time_limits::FOREVER;
+use crate::message::delivery::Delivery;
+use crate::settings::time_limits::FOREVER;
 
 /// How many messages with the same unique id are requested from one broker.
 const UNIQUE_KEY_LIMIT: i32 = 32;
@@ -74,6 +74,7 @@ pub struct PullRequest<'a> {
 
 /// How a pull ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum PullStatus {
     /// Messages were found.
     Found,
@@ -87,6 +88,7 @@ pub enum PullStatus {
 
 /// Answer of a pull.
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct PulledMessages {
     /// How the pull ended.
     pub status: PullStatus,
@@ -136,6 +138,7 @@ impl Admin {
                 addr: "the cluster".to_owned(),
                 code: response::NO_MESSAGE,
                 remark: format!("query message by id {id} finished, but no message."),
+                kind: None,
             })
     }
 

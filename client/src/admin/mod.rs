@@ -5,6 +5,7 @@
 //! [`Admin::waiting_messages`].
 
 mod access;
+mod attributes;
 pub(crate) mod catalog;
 mod cluster;
 pub(crate) mod config;
@@ -31,6 +32,7 @@ pub(crate) mod store_hosts;
 mod timers;
 mod topics;
 mod traces;
+mod transactions;
 pub(crate) mod usage;
 mod users;
 mod verdicts;
@@ -52,11 +54,12 @@ pub use messages::{Expression, MessageLookup, PullRequest, PullStatus, PulledMes
 pub use offsets::QueueReset;
 pub use traces::{ConsumeTrace, MessageTrace, SendTrace, read_traces};
 
-use crate::core::{Core, ReadBody, body_of, expect_success};
-use crate::effects::SideEffects;
+use crate::connection::core::Core;
+use crate::error::answers::{ReadBody, body_of, expect_success};
+use crate::error::effects::SideEffects;
 use crate::error::{Error, Result};
-use crate::route::Route;
-use crate::time_limits::FOREVER;
+use crate::routes::route::Route;
+use crate::settings::time_limits::FOREVER;
 
 /// Administration of a cluster, from [`Client::admin`](crate::Client::admin). Applications mostly need these calls:
 ///
@@ -290,5 +293,6 @@ fn unsupported_setting(addr: &str, setting: &str) -> Error {
         remark: format!(
             "the broker is too old for {setting}: it has stored only the settings of RocketMQ 4"
         ),
+        kind: None,
     }
 }

@@ -11,13 +11,29 @@ use minimq_protocol::{Command, name};
 use tokio::time::{Instant, sleep};
 
 use super::{Admin, masters};
-use crate::core::none_if_refused;
-use crate::effects::SideEffects;
+use crate::error::effects::SideEffects;
 use crate::error::{Error, Result};
 
 /// The same default as in `mqadmin topic create`.
 const QUEUES_PER_SET: i32 = 8;
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const BUSY_PAUSE: Duration = Duration::from_millis(200);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A broker takes only a few changes at a time, and services that start together all create their topics.
+async fn repeat_while_busy<F: Future<Output = Result<()>>>(request: impl Fn() -> F) -> Result<()> {
+    let deadline = Instant::now() + BUSY_TIMEOUT;
+    loop {
+        match request().await {
+            Err(error)
+                if error.code() == Some(response::SYSTEM_BUSY) && Instant::now() < deadline =>
+            {
+                sleep(BUSY_PAUSE).await
+            }
+            result => return result,
+        }
+    }
+}
 
 impl Admin {
     pub(crate) async fn create_topic_unless_exists(&self, topic: &str) -> Result<()> {
@@ -51,7 +67,7 @@ impl Admin {
         } else if clusters_with_catalog.is_empty() {
             let mut effects = SideEffects::None;
             for (_, addr) in &masters {
-                effects.track(self.create_topic(addr, &config).await)?;
+                effects.track(repeat_while_busy(|| self.create_topic(addr, &config)).await)?;
             }
             masters.len()
         } else {
@@ -99,14 +115,15 @@ impl Admin {
             .first()
             .ok_or_else(|| Error::broker_not_found("of an active set"))?;
         let names = Vec::from_iter(sets.keys().map(String::as_str));
-        let attributes = None;
-        self.place_topic(addr, topic, attributes, &names).await?;
+        repeat_while_busy(|| self.place_topic(addr, topic, &names)).await?;
         Ok(active_masters.len())
     }
 
     async fn count_sets_in_route(&self, topic: &str) -> Result<usize> {
-        let route = none_if_refused(response::TOPIC_NOT_EXIST, self.topic_route(topic).await)?;
-        Ok(route.map_or(0, |route| route.each_broker().count()))
+        match self.topic_route(topic).await {
+            Err(Error::TopicNotFound { .. } | Error::RoutePending { .. }) => Ok(0),
+            route => Ok(route?.each_broker().count()),
+        }
     }
 
     /// With an incomplete route, a keyed send would choose a different queue than later sends with the same key.

@@ -15,23 +15,24 @@ use minimq_protocol::internal::SEEK_FIELD;
 use minimq_protocol::{Command, Language};
 
 use super::Admin;
-use crate::core::{body_of, header_of};
-use crate::effects::SideEffects;
+use crate::connection::queue_offsets::{OffsetSource, commit_offset_request};
 use crate::error::Result;
-use crate::queue_offsets::{OffsetSource, commit_offset_request};
+use crate::error::answers::{body_of, header_of};
+use crate::error::effects::SideEffects;
 
 /// The `timestamp` of a reset to the end of the queues.
 const END_OF_QUEUES: i64 = -1;
 
 /// The new offset of a queue, for a group without connected members.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct QueueReset {
     /// The queue.
     pub queue: MessageQueue,
     /// End of the queue.
     pub broker_offset: i64,
-    /// The group's offset before the reset, or −1 if it had none.
-    pub consumer_offset: i64,
+    /// The group's offset before the reset, if it had one.
+    pub consumer_offset: Option<i64>,
     /// The offset of the first message at or after the requested time.
     pub timestamp_offset: i64,
     /// The group's offset after the reset.
@@ -234,7 +235,7 @@ impl Admin {
         Ok(QueueReset {
             queue: queue.clone(),
             broker_offset,
-            consumer_offset: consumer_offset.unwrap_or(-1),
+            consumer_offset,
             timestamp_offset,
             new_offset,
         })

@@ -9,7 +9,7 @@ use minimq_protocol::code::request;
 use minimq_protocol::header::{PreviewExpiryRequest, PreviewExpiryResponse};
 
 use super::{Admin, properties_text};
-use crate::core::header_of;
+use crate::error::answers::header_of;
 use crate::error::{Error, Result};
 
 /// An invalid topic name. Deleting it tests the permission without deleting anything.

@@ -6,8 +6,8 @@ use minimq_protocol::body::{ReceivedQueue, ReceivedQueues, SetModeRequest};
 use minimq_protocol::code::{request, response};
 
 use super::Admin;
-use crate::core::none_if_refused;
 use crate::error::Result;
+use crate::error::answers::none_if_refused;
 
 impl Admin {
     /// The queues that a group consumes in receive mode, with their counts of waiting and in-flight messages. Only

@@ -11,7 +11,7 @@ use minimq_protocol::header::{
 };
 
 use super::{Admin, body_text};
-use crate::core::header_of;
+use crate::error::answers::header_of;
 use crate::error::{Error, Result};
 
 impl Admin {

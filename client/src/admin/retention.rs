@@ -14,8 +14,8 @@ use minimq_protocol::header::{
 };
 
 use super::Admin;
-use crate::core::{ReadBody, body_of, header_of};
 use crate::error::Result;
+use crate::error::answers::{ReadBody, body_of, header_of};
 
 /// Minimum timeout of a request for which the broker reads or lists its archive.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(300);

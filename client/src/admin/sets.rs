@@ -15,8 +15,8 @@ use minimq_protocol::json;
 
 use super::Admin;
 use super::topics::topic_request;
-use crate::core::{body_of, none_if_refused};
 use crate::error::Result;
+use crate::error::answers::{body_of, none_if_refused};
 
 #[doc(hidden)]
 impl Admin {
@@ -55,16 +55,10 @@ impl Admin {
         none_if_refused(response::TOPIC_NOT_EXIST, found)
     }
 
-    /// Creates or updates a topic on `sets` with the queue counts and permission in `topic`, and applies the changes in
-    /// `attributes`. `addr` can be any master.
-    pub async fn place_topic(
-        &self,
-        addr: &str,
-        topic: &TopicConfig,
-        attributes: Option<&str>,
-        sets: &[&str],
-    ) -> Result<()> {
-        let request = topic_request(topic, attributes)?.with_ext(SETS_FIELD, &sets.join(";"));
+    /// Creates or updates a topic on `sets`. Its attributes change as in [`create_topic`](Self::create_topic). `addr`
+    /// can be any master.
+    pub async fn place_topic(&self, addr: &str, topic: &TopicConfig, sets: &[&str]) -> Result<()> {
+        let request = topic_request(topic)?.with_ext(SETS_FIELD, &sets.join(";"));
         self.call_long(addr, request).await.map(drop)
     }
 

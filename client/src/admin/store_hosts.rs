@@ -7,7 +7,7 @@ use futures_util::stream::FuturesUnordered;
 use minimq_protocol::message_id::OffsetId;
 
 use super::Admin;
-use crate::dialling::has_broker_at;
+use crate::connection::dialling::has_broker_at;
 
 /// Returns the id's store host if it is a registered broker, or else the address of a registered broker that has the
 /// message.

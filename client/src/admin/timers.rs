@@ -6,8 +6,8 @@ use minimq_protocol::code::request;
 use minimq_protocol::header::GetWaitingMessagesRequest;
 
 use super::Admin;
+use crate::connection::timers::recall_request;
 use crate::error::Result;
-use crate::timers::recall_request;
 
 impl Admin {
     /// Lists the first `max` timed messages of a topic that are not due yet, across all its masters and sorted by due
@@ -49,6 +49,7 @@ impl Admin {
                 max_num,
                 after_timestamp,
                 after_offset,
+                ..Default::default()
             };
             let request = Command::request_with(request::GET_WAITING_MESSAGES, &header);
             let list = self

@@ -1,27 +1,35 @@
-//! Admin requests that create, delete and list topics, and read the offset ranges of their queues. A "full" topic
-//! includes the attributes added by RocketMQ 5.
+//! Admin requests that create, delete and list topics, and read the offset ranges of their queues.
 
 use std::collections::BTreeSet;
 
 use minimq_protocol::Command;
 use minimq_protocol::body::{
-    Attributes, ClusterInfo, FullTopic, FullTopicTable, TopicConfig, TopicConfigWrapper, TopicList,
-    TopicStatsTable, attribute_changes,
+    Attributes, ClusterInfo, TopicConfig, TopicConfigWrapper, TopicList, TopicStatsTable,
+    attribute_changes, attribute_changes_text,
 };
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
-    CreateTopicRequest, DeleteTopicFromNamesrvRequest, DeleteTopicRequest,
+    CreateTopicRequest, DeleteTopicFromNamesrvRequest, DeleteTopicRequest, GetTopicConfigRequest,
     GetTopicStatsInfoRequest, GetTopicsByClusterRequest, TROUBLE,
 };
 use minimq_protocol::name::{self, AUTO_CREATE_TOPIC};
 use minimq_protocol::refusal::RefusalKind;
 
+use super::attributes::{as_changes, keys_to_set};
 use super::{Admin, masters, unsupported_setting};
-use crate::effects::SideEffects;
+use crate::error::answers::none_if_refused;
+use crate::error::effects::SideEffects;
 use crate::error::{Error, Result};
 
-pub(super) fn topic_request(topic: &TopicConfig, attributes: Option<&str>) -> Result<Command> {
+pub(super) fn topic_request(topic: &TopicConfig) -> Result<Command> {
     name::check_topic(&topic.topic_name)?;
+    let changes = topic
+        .attributes
+        .as_ref()
+        .map(as_changes)
+        .unwrap_or_default();
+    let changes = attribute_changes_text(&changes);
+    attribute_changes(&changes).map_err(|why| Error::invalid("attributes", why))?;
     let header = CreateTopicRequest {
         topic: &topic.topic_name,
         default_topic: AUTO_CREATE_TOPIC,
@@ -31,7 +39,7 @@ pub(super) fn topic_request(topic: &TopicConfig, attributes: Option<&str>) -> Re
         topic_filter_type: topic.topic_filter_type.as_str(),
         topic_sys_flag: Some(topic.topic_sys_flag),
         order: topic.order,
-        attributes,
+        attributes: Some(&*changes).filter(|changes| !changes.is_empty()),
     };
     Ok(Command::request_with(
         request::UPDATE_AND_CREATE_TOPIC,
@@ -42,99 +50,32 @@ pub(super) fn topic_request(topic: &TopicConfig, attributes: Option<&str>) -> Re
 impl Admin {
     /// Creates or changes a topic at one broker (17). Applications call
     /// [`Client::create_topic`](crate::Client::create_topic) instead.
+    ///
+    /// It sets the topic's `attributes`, and keeps those that are not named. The key `-name` removes one. Fails if the
+    /// broker has not stored an attribute: brokers before RocketMQ 5 ignore them.
     pub async fn create_topic(&self, addr: &str, topic: &TopicConfig) -> Result<()> {
-        self.send_topic(addr, topic, None).await
-    }
-
-    /// As [`create_topic`](Self::create_topic), and changes attributes: `+key=value` or `-key`, separated by commas.
-    /// Returns all attributes of the topic. Fails if the broker did not store an added attribute; brokers before
-    /// RocketMQ 5 ignore them.
-    #[doc(hidden)]
-    pub async fn create_topic_with(
-        &self,
-        addr: &str,
-        topic: &TopicConfig,
-        changes: &str,
-    ) -> Result<Attributes> {
-        let requested =
-            attribute_changes(changes).map_err(|why| Error::invalid("attributes", why))?;
-        self.send_topic(addr, topic, Some(changes)).await?;
-        if self.dry_run_log.is_some() {
-            return Ok(Attributes::new());
-        }
-        let stored = self
-            .full_topics(addr)
-            .await
-            .map_err(|error| SideEffects::Possible.wrap_error(error))?
-            .topic_config_table
-            .remove(&topic.topic_name);
-        let stored = stored
-            .and_then(|stored| stored.extras.attributes)
-            .unwrap_or_default();
-        let mut added = requested.keys().filter_map(|key| key.strip_prefix('+'));
-        match added.find(|key| !stored.contains_key(*key)) {
-            Some(key) => Err(unsupported_setting(addr, key)),
-            None => Ok(stored),
-        }
-    }
-
-    /// As [`create_topic`](Self::create_topic), and adds the topic's attributes. Fails if the topic has attributes and
-    /// the broker does not support them.
-    #[doc(hidden)]
-    pub async fn create_full_topic(&self, addr: &str, topic: &FullTopic) -> Result<()> {
-        let attributes = topic.extras.attributes.iter().flatten();
-        let changes = Vec::from_iter(
-            attributes
-                .clone()
-                .map(|(key, value)| format!("+{key}={value}")),
-        )
-        .join(",");
-        self.send_topic(
-            addr,
-            topic,
-            Some(&*changes).filter(|changes| !changes.is_empty()),
-        )
-        .await?;
-        // Without attributes, or in a dry run, there is nothing to verify.
-        let Some((first_key, _)) = attributes
-            .clone()
-            .next()
-            .filter(|_| self.dry_run_log.is_none())
-        else {
+        self.call(addr, topic_request(topic)?).await?;
+        let keys = keys_to_set(topic.attributes.as_ref());
+        if keys.is_empty() || self.dry_run_log.is_some() {
             return Ok(());
-        };
-        // Brokers that store attributes also support `GET_TOPIC_CONFIG`.
-        let request =
-            Command::request(request::GET_TOPIC_CONFIG).with_ext("topic", &topic.topic_name);
-        match self.call(addr, request).await {
-            Err(error)
-                if error.code()
-                    == Some(minimq_protocol::code::response::REQUEST_CODE_NOT_SUPPORTED) =>
-            {
-                Err(unsupported_setting(addr, first_key))
-            }
-            answer => answer
-                .map(drop)
-                .map_err(|error| SideEffects::Possible.wrap_error(error)),
+        }
+        let stored = self.stored_attributes(addr, &topic.topic_name).await;
+        let stored = stored.map_err(|error| SideEffects::Possible.wrap_error(error))?;
+        match keys.into_iter().find(|key| !stored.contains_key(*key)) {
+            Some(key) => Err(unsupported_setting(addr, key)),
+            None => Ok(()),
         }
     }
 
-    /// All topics of a broker with their attributes (21).
-    #[doc(hidden)]
-    pub async fn full_topics(&self, addr: &str) -> Result<FullTopicTable> {
-        let request = Command::request(request::GET_ALL_TOPIC_CONFIG);
-        self.fetch_with_long_timeout(addr, request, FullTopicTable::from_json)
-            .await
-    }
-
-    async fn send_topic(
-        &self,
-        addr: &str,
-        topic: &TopicConfig,
-        attributes: Option<&str>,
-    ) -> Result<()> {
-        let request = topic_request(topic, attributes)?;
-        self.call(addr, request).await.map(drop)
+    /// Asks for one topic, not for the whole table. Every broker that stores attributes knows that request.
+    async fn stored_attributes(&self, addr: &str, topic: &str) -> Result<Attributes> {
+        let request =
+            Command::request_with(request::GET_TOPIC_CONFIG, &GetTopicConfigRequest { topic });
+        let stored = self.fetch(addr, request, TopicConfig::from_json).await;
+        let stored = none_if_refused(response::REQUEST_CODE_NOT_SUPPORTED, stored)?;
+        Ok(stored
+            .and_then(|topic| topic.attributes)
+            .unwrap_or_default())
     }
 
     /// Creates or changes a topic at every master of a cluster. Returns the addresses of the brokers.
@@ -155,19 +96,9 @@ impl Admin {
         Ok(changed_addrs)
     }
 
-    /// Deletes a topic at one broker (215).
-    pub async fn delete_topic_at_broker(&self, addr: &str, topic: &str) -> Result<()> {
-        self.delete_topic_with_trouble(addr, topic).await.map(drop)
-    }
-
-    /// As [`Admin::delete_topic_at_broker`]. Returns the broker's description of any unfinished clean-up, such as
-    /// recording the deletion in its archive.
-    #[doc(hidden)]
-    pub async fn delete_topic_with_trouble(
-        &self,
-        addr: &str,
-        topic: &str,
-    ) -> Result<Option<String>> {
+    /// Deletes a topic at one broker (215). Returns the broker's description of any clean-up that it could not finish,
+    /// such as recording the deletion in its archive.
+    pub async fn delete_topic_at_broker(&self, addr: &str, topic: &str) -> Result<Option<String>> {
         let request = Command::request_with(
             request::DELETE_TOPIC_IN_BROKER,
             &DeleteTopicRequest { topic },
@@ -179,6 +110,7 @@ impl Admin {
                 addr: addr.to_owned(),
                 code: response::SYSTEM_ERROR,
                 remark: answer.remark().to_owned(),
+                kind: minimq_protocol::refusal::RefusalKind::of(&answer),
             });
         }
         Ok(answer.ext.get(TROUBLE).map(str::to_owned))
@@ -205,7 +137,13 @@ impl Admin {
         self.check_name_server_access().await?;
         let mut effects = SideEffects::None;
         for (_, addr) in self.masters_to_change(cluster).await? {
-            effects.track(self.delete_topic_at_broker(&addr, topic).await)?;
+            if let Some(trouble) = effects.track(self.delete_topic_at_broker(&addr, topic).await)? {
+                tracing::warn!(
+                    broker = addr,
+                    topic,
+                    "the topic is deleted, but its clean-up is not finished: {trouble}"
+                );
+            }
         }
         for addr in self.name_servers() {
             let deletion = self.delete_topic_at_name_server(&addr, topic, Some(cluster));

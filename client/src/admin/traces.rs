@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use super::{Admin, MessageLookup};
-use crate::clock::now_ms;
 use crate::error::Result;
-use crate::trace::{FIELD_SEPARATOR, RECORD_SEPARATOR, write_record};
+use crate::observing::trace::{FIELD_SEPARATOR, RECORD_SEPARATOR, write_record};
+use crate::system::clock::now_ms;
 
 /// Maximum number of records read from one trace message.
 const MAX_RECORDS: usize = 100_000;
@@ -15,6 +15,7 @@ const MAX_TRACE_MESSAGES: i32 = 64;
 
 /// The trace of one send of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct SendTrace {
     /// Producer group.
     pub group: String,
@@ -65,6 +66,7 @@ impl SendTrace {
 
 /// The trace of one delivery of a message to a handler.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct ConsumeTrace {
     /// Consumer group.
     pub group: String,
@@ -72,8 +74,8 @@ pub struct ConsumeTrace {
     pub client_host: String,
     /// When it began, in ms since 1970.
     pub time: i64,
-    /// How long it took in ms; −1 if no end was recorded.
-    pub cost_ms: i64,
+    /// How long it took in ms. `None` if no end was recorded.
+    pub cost_ms: Option<i64>,
     /// Whether the handler succeeded.
     pub success: bool,
     /// The number of earlier failed deliveries.
@@ -82,6 +84,7 @@ pub struct ConsumeTrace {
 
 /// The trace of one message.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct MessageTrace {
     /// The message's sends. There are several if the send was repeated.
     pub sends: Vec<SendTrace>,
@@ -147,7 +150,7 @@ pub fn read_traces(bodies: impl IntoIterator<Item = (String, String)>, id: &str)
                             group: text(3).to_owned(),
                             client_host: host.clone(),
                             time: number(1),
-                            cost_ms: -1,
+                            cost_ms: None,
                             success: false,
                             retries: i32::try_from(number(6)).unwrap_or(0),
                         },
@@ -163,7 +166,7 @@ pub fn read_traces(bodies: impl IntoIterator<Item = (String, String)>, id: &str)
     }
     for (request_id, (cost_ms, success)) in ended {
         if let Some(consumption) = started.get_mut(&request_id) {
-            (consumption.cost_ms, consumption.success) = (cost_ms, success);
+            (consumption.cost_ms, consumption.success) = (Some(cost_ms), success);
         }
     }
     trace.consumptions = started.into_values().collect();
@@ -242,7 +245,10 @@ mod tests {
                 )
             })
             .collect();
-        assert_eq!(consumptions, [("CG", 9, true, 2), ("CG2", -1, false, 0)]);
+        assert_eq!(
+            consumptions,
+            [("CG", Some(9), true, 2), ("CG2", None, false, 0)]
+        );
         let written = send.record("ID1", "OFF", 5);
         let again = read_traces([(written, "10.0.0.1".to_owned())], "ID1");
         assert_eq!(again.sends, trace.sends);

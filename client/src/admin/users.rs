@@ -14,8 +14,8 @@ use minimq_protocol::header::{
 use minimq_protocol::json::{self, FromValue, Limits};
 
 use super::Admin;
-use crate::core::body_of;
 use crate::error::Result;
+use crate::error::answers::body_of;
 
 fn user_request(code: i32, name: &str) -> Command {
     let mut header = UserRequest::default();

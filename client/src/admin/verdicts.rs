@@ -11,8 +11,8 @@ use minimq_protocol::properties::name::RETRY_TOPIC;
 use super::Admin;
 use super::consumption::BrokerSetLookup;
 use super::deployed::attachment_request;
-use crate::Delivery;
 use crate::error::Result;
+use crate::message::delivery::Delivery;
 
 pub(super) struct FilterVerdict {
     /// `None` if the result is not certain.

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::health::{Health, HealthIndicator};
 use super::status::ConsumerPart;
 use crate::error::Error;
-use crate::route::Route;
+use crate::routes::route::Route;
 
 enum Presence {
     InRoute,

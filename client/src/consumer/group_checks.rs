@@ -1,4 +1,4 @@
-//! Background health checks for two cases in which a consumer group misses messages although no request fails: a broker
+//! Background health checks for two cases in which messages do not reach a consumer although no request fails: a broker
 //! set has left a topic's route, or the members have different subscriptions.
 
 use std::collections::BTreeMap;
@@ -14,8 +14,8 @@ use tokio::time::sleep;
 use super::membership::Membership;
 use super::status::ConsumerPart;
 use crate::admin::Admin;
+use crate::consumer::rebalance::Allocation;
 use crate::error::Error;
-use crate::rebalance::Allocation;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -40,7 +40,7 @@ pub(super) async fn watch_absent_sets(membership: Arc<Membership>) {
     }
 }
 
-/// Reports a problem for each topic whose messages the group misses because its members' subscriptions differ.
+/// Reports a problem for each topic whose messages may wait because the members' subscriptions differ.
 /// Does not run for a broadcasting consumer, or one with manually assigned queues. Never returns.
 pub(super) async fn watch_subscriptions(membership: Arc<Membership>) {
     let mut problems = BTreeMap::new();
@@ -76,7 +76,7 @@ pub(super) async fn watch_subscriptions(membership: Arc<Membership>) {
     }
 }
 
-/// Whether the members' subscriptions differ in a way that makes the group miss messages of this topic. `None` if no
+/// Whether the members' subscriptions differ in a way that can make messages of this topic wait. `None` if no
 /// broker has answered.
 async fn has_mixed_subscriptions(membership: &Membership, topic: &str) -> Option<bool> {
     let Membership {

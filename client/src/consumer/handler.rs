@@ -1,5 +1,6 @@
 //! Calls a push consumer's handler and its hooks. Enforces the timeout, and catches panics.
 
+use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,13 +15,17 @@ use tracing::Instrument;
 use super::membership::Membership;
 use super::outcome::{Outcome, Outcomes};
 use super::watched::HookScope;
-use crate::Delivery;
-use crate::hooks::HandlerEnd;
-use crate::panics::panic_text;
+use crate::message::delivery::Delivery;
+use crate::observing::hooks::HandlerEnd;
+use crate::system::panics::panic_text;
 
 /// How long to wait for a cancelled handler, which normally ends at its next `await`. A handler that takes longer is
 /// blocking its thread, and the consumer stops without waiting for it.
 pub(super) const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A handler that holds its thread for this long also holds up the client's heartbeats and probes, so that brokers seem
+/// to hang and take messages back.
+const BLOCKING_TIME: Duration = Duration::from_secs(3);
 
 /// The type-erased form of all handlers: single-message, batched and ordered.
 pub(super) type HandlerFn =
@@ -39,6 +44,22 @@ pub(super) struct HandlerResult {
     pub(super) elapsed: Duration,
 }
 
+async fn warn_if_blocking(mut handling: BoxFuture<'static, Outcomes>) -> Outcomes {
+    poll_fn(|cx| {
+        let started = std::time::Instant::now();
+        let polled = handling.as_mut().poll(cx);
+        let time = started.elapsed();
+        if time >= BLOCKING_TIME {
+            tracing::warn!(
+                "a handler has blocked a thread of the runtime for {time:?}, which can cause timeouts and duplicates: \
+                 move such work into tokio::task::spawn_blocking"
+            );
+        }
+        polled
+    })
+    .await
+}
+
 impl Handler {
     pub(super) fn new(membership: Arc<Membership>, function: HandlerFn) -> Arc<Self> {
         let permits = Arc::new(Semaphore::new(membership.settings.concurrency));
@@ -53,6 +74,15 @@ impl Handler {
         self.permits
             .clone()
             .acquire_owned()
+            .await
+            .expect("the semaphore is never closed")
+    }
+
+    /// Waits until no call runs. None starts until the permit is dropped.
+    pub(super) async fn acquire_all_permits(&self) -> OwnedSemaphorePermit {
+        self.permits
+            .clone()
+            .acquire_many_owned(self.membership.settings.concurrency as u32)
             .await
             .expect("the semaphore is never closed")
     }
@@ -76,7 +106,7 @@ impl Handler {
                 .iter()
                 .for_each(|delivery| delivery.explain(&why));
             Outcomes::All(if settings.is_ordered {
-                Outcome::retry_after(settings.suspend_time)
+                Outcome::RetryAfter(settings.suspend_time)
             } else {
                 Outcome::Retry
             })
@@ -129,7 +159,7 @@ impl Handler {
         let timeout = self.membership.settings.handler_timeout();
         // Create and drop the handler's future inside `catch_unwind`, because both steps can panic too.
         let running = async {
-            tokio::time::timeout(timeout, (self.function)(deliveries))
+            tokio::time::timeout(timeout, warn_if_blocking((self.function)(deliveries)))
                 .await
                 .ok()
         };

@@ -40,6 +40,8 @@ struct HealthState {
     /// The error of the first commit or acknowledgement that the consumer has given up storing. It is kept until
     /// `check_commits` returns it.
     lost_commit: Option<Error>,
+    /// The consumer was not stopped, but has ended with its runtime.
+    has_runtime_ended: bool,
     /// `None` until the application subscribes to events, and after the consumer has stopped.
     events: Option<broadcast::Sender<ConsumerEvent>>,
 }
@@ -114,6 +116,7 @@ impl Health {
             delivering: BTreeSet::new(),
             failing: BTreeMap::new(),
             lost_commit: None,
+            has_runtime_ended: false,
             events: None,
         };
         Arc::new(Self {
@@ -179,7 +182,9 @@ impl Health {
     pub(super) fn mark_stopping(&self) {
         self.change(|inner| {
             inner.lost_commit = None;
-            inner.set_state(ConsumerState::Stopping);
+            if inner.state != ConsumerState::Stopped {
+                inner.set_state(ConsumerState::Stopping);
+            }
         });
     }
 
@@ -189,6 +194,38 @@ impl Health {
             inner.failing.clear();
             inner.events = None;
         });
+    }
+
+    /// Leaves one problem, which says why the consumer is stopped.
+    pub(super) fn mark_runtime_ended(&self) {
+        self.change(|inner| {
+            if inner.state == ConsumerState::Stopped {
+                return;
+            }
+            let problem = ConsumerProblem {
+                part: ConsumerPart::Consumer,
+                error: Error::RuntimeEnded,
+                since: SystemTime::now(),
+            };
+            inner.emit(ConsumerEvent::Problem(problem.clone()));
+            inner.set_state(ConsumerState::Stopped);
+            inner.events = None;
+            inner.has_runtime_ended = true;
+            inner.last_id += 1;
+            let failing = FailingPart {
+                problem,
+                is_logged: false,
+                scope: ProblemScope::Member,
+            };
+            inner.failing = BTreeMap::from([(inner.last_id, failing)]);
+        });
+    }
+
+    pub(super) fn check_runtime(&self) -> Result<()> {
+        match self.inner.lock().has_runtime_ended {
+            true => Err(Error::RuntimeEnded),
+            false => Ok(()),
+        }
     }
 
     pub(super) fn emit(&self, event: ConsumerEvent) {
@@ -227,6 +264,9 @@ impl Health {
     /// that is not retryable.
     pub(super) async fn ready(&self) -> Result<()> {
         self.wait_for(|inner| {
+            if inner.has_runtime_ended {
+                return Some(Err(Error::RuntimeEnded));
+            }
             if matches!(
                 inner.state,
                 ConsumerState::Stopping | ConsumerState::Stopped
@@ -240,6 +280,15 @@ impl Health {
                 return Some(Err(permanent.error.clone()));
             }
             (inner.untried.is_empty() && inner.state != ConsumerState::Failing).then_some(Ok(()))
+        })
+        .await
+    }
+
+    /// Waits until access control refuses some part of the consumer.
+    pub(super) async fn access_failure(&self) -> Error {
+        self.wait_for(|inner| {
+            let is_refused = |problem: &&ConsumerProblem| problem.error.is_access_failure();
+            Some(inner.problems().find(is_refused)?.error.clone())
         })
         .await
     }
@@ -293,7 +342,7 @@ impl HealthIndicator {
         // A topic's part only looks up the queues, so it delivers nothing. Parts of the retry topic do not count,
         // because that topic has no new messages.
         let delivers = match &self.part {
-            ConsumerPart::Topic(_) => false,
+            ConsumerPart::Consumer | ConsumerPart::Topic(_) => false,
             ConsumerPart::Queue(MessageQueue { topic, .. })
             | ConsumerPart::Broker { topic, .. } => !topic.starts_with(name::RETRY_PREFIX),
         };

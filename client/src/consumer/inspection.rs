@@ -6,7 +6,7 @@ use minimq_protocol::body::{ConsumeType, ConsumerRunningInfo};
 
 use super::membership::Membership;
 use super::pulling::AssignedQueue;
-use crate::core::VERSION;
+use crate::connection::core::VERSION;
 
 /// The answer follows the format of RocketMQ's Java client, without a thread dump (`jstack`).
 pub(super) fn running_info(

@@ -24,7 +24,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::health::HealthIndicator;
-use crate::core::Core;
+use crate::connection::core::Core;
 use crate::error::{Error, Result};
 
 /// A server that hangs is noticed within twice this time plus `PROBE_TIMEOUT`.

@@ -1,6 +1,6 @@
 //! The state that all tasks of one consumer share, in pull mode and in receive mode.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -10,7 +10,7 @@ use minimq_protocol::header::error_text;
 use minimq_protocol::{Command, name};
 use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::absent_sets::TopicBrokerSets;
 use super::budget::MemoryBudget;
@@ -19,11 +19,11 @@ use super::liveness::LivenessMonitor;
 use super::settings::Settings;
 use super::stats::Stats;
 use super::status::{ConsumerPart, ConsumerStatus};
-use crate::Delivery;
-use crate::core::Core;
+use crate::connection::core::Core;
 use crate::error::{Error, Result};
-use crate::filter::Subscription;
-use crate::route::Route;
+use crate::message::delivery::Delivery;
+use crate::message::filter::Subscription;
+use crate::routes::route::Route;
 
 pub(super) struct Membership {
     pub(super) core: Arc<Core>,
@@ -31,6 +31,8 @@ pub(super) struct Membership {
     pub(super) group: String,
     pub(super) settings: Settings,
     topics: RwLock<BTreeMap<String, SubscribedTopic>>,
+    /// In pull mode, the topics that brokers have called FIFO when they were asked for locks.
+    fifo_topics: RwLock<BTreeSet<String>>,
     /// Notified when subscriptions, routes or the group's members have changed.
     pub(super) changed: Notify,
     /// Whether the application has paused fetching.
@@ -42,6 +44,31 @@ pub(super) struct Membership {
     /// Cancelled when the consumer begins to stop. `stopped` is cancelled when the stop is complete.
     pub(super) stopping: CancellationToken,
     pub(super) stopped: CancellationToken,
+    /// Ends the `RuntimeWatch` of a consumer that has failed to start.
+    _stopped_on_drop: DropGuard,
+}
+
+/// Signals `stopped` when it is dropped. Keep it in a task of the client's runtime until the consumer has stopped: a
+/// runtime that ends drops its tasks, which is the only sign of its end. Callers on other runtimes would otherwise wait
+/// for ever.
+pub(super) struct RuntimeWatch {
+    health: Arc<Health>,
+    stopping: CancellationToken,
+    stopped: CancellationToken,
+}
+
+impl RuntimeWatch {
+    async fn run(self) {
+        self.stopped.cancelled().await;
+    }
+}
+
+impl Drop for RuntimeWatch {
+    fn drop(&mut self) {
+        self.health.mark_runtime_ended();
+        self.stopping.cancel();
+        self.stopped.cancel();
+    }
 }
 
 #[derive(Clone)]
@@ -84,20 +111,51 @@ impl SubscribedTopic {
 impl Membership {
     pub(super) fn new(core: Arc<Core>, group: String, settings: Settings) -> Arc<Self> {
         let stopped = CancellationToken::new();
-        Arc::new(Self {
+        let membership = Arc::new(Self {
             topics: RwLock::default(),
+            fifo_topics: RwLock::default(),
             changed: Notify::new(),
             suspended: watch::Sender::new(false),
             budget: MemoryBudget::new(settings.limits.bytes),
             health: Health::new(group.clone()),
             liveness: LivenessMonitor::new(core.clone(), stopped.clone()),
             stats: Stats::default(),
+            _stopped_on_drop: stopped.clone().drop_guard(),
             stopping: CancellationToken::new(),
             stopped,
             core,
             group,
             settings,
-        })
+        });
+        let watch = membership.runtime_watch();
+        membership.core.runtime.spawn(watch.run());
+        membership
+    }
+
+    pub(super) fn runtime_watch(&self) -> RuntimeWatch {
+        RuntimeWatch {
+            health: self.health.clone(),
+            stopping: self.stopping.clone(),
+            stopped: self.stopped.clone(),
+        }
+    }
+
+    /// Whether the handler gets the messages of the topic's queues in order, in pull mode.
+    pub(super) fn is_ordered(&self, topic: &str) -> bool {
+        self.settings.is_ordered || self.fifo_topics.read().contains(topic)
+    }
+
+    pub(super) fn record_fifo_topics<'t>(&self, topics: impl Iterator<Item = &'t str>) {
+        self.fifo_topics.write().extend(topics.map(str::to_owned));
+    }
+
+    /// Fails once the consumer has begun to stop.
+    pub(super) fn check_running(&self) -> Result<()> {
+        if !self.stopping.is_cancelled() {
+            return Ok(());
+        }
+        self.health.check_runtime()?;
+        Err(Error::Closed)
     }
 
     /// The task is cancelled when the consumer begins to stop.

@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use minimq_protocol::body::MessageQueue;
 
-use super::pulling::{Assignment, OFFSET_TIMEOUT, PollState, Poller};
+use super::pulling::{Assignment, OFFSET_TIMEOUT, Poller};
 use super::running::{ConsumerHandle, ConsumerSpec, Mode};
 use super::settings::StartFrom;
 use super::shared_methods::{shared_settings, status_and_stop};
 use super::status::ConsumerPart;
 use super::stream::MessageStream;
-use crate::Delivery;
-use crate::core::Core;
+use crate::connection::core::Core;
+use crate::connection::queue_offsets::OffsetSource;
+use crate::consumer::rebalance::Allocation;
 use crate::error::{Error, Result};
-use crate::filter::Filter;
-use crate::queue_offsets::OffsetSource;
-use crate::rebalance::Allocation;
-use crate::stats::ConsumerFigures;
+use crate::message::delivery::Delivery;
+use crate::message::filter::Filter;
+use crate::observing::stats::ConsumerFigures;
 
 /// Settings of a [`PullConsumer`], and how to start it.
 #[must_use = "a consumer starts only with `start`"]
@@ -74,7 +74,7 @@ impl PullConsumerBuilder {
             unreachable!("its builder has no setting for receiving")
         };
         Ok(PullConsumer {
-            poller: Poller::new(PollState::new(assignment.clone())),
+            poller: Poller::new(assignment.clone()),
             handle,
             auto_commit: self.auto_commit,
             max_polled: self.max_polled,
@@ -115,7 +115,7 @@ impl PullConsumer {
     }
 
     fn queue_assignment(&self) -> &Arc<Assignment> {
-        &self.poller.polls.assignment
+        &self.poller.assignment
     }
 
     /// The group.
@@ -125,6 +125,9 @@ impl PullConsumer {
 
     /// Returns messages of one queue. Waits for up to `timeout` if there are none. With automatic commit, this marks
     /// the messages of the previous poll as consumed, so call it only when they have been processed. Safe to cancel.
+    ///
+    /// # Errors
+    /// Fails if the consumer has stopped, or if it has no messages and is refused for a wrong secret or a missing right.
     ///
     /// ```no_run
     /// # async fn example(consumer: minimq_client::PullConsumer) -> minimq_client::Result<()> {
@@ -137,31 +140,24 @@ impl PullConsumer {
     ///         }
     ///     }
     /// };
-    /// tokio::select! {
-    ///     () = work => {}
-    ///     _ = tokio::signal::ctrl_c() => {}
-    /// }
-    /// // The last poll may be half processed, so do not call `shutdown`.
-    /// consumer.stop().await?;
+    /// let ((), stopped) = tokio::join!(work, consumer.run_until(tokio::signal::ctrl_c()));
+    /// stopped?;
     /// # Ok(()) }
     /// ```
     pub async fn poll(&self, timeout: Duration) -> Result<Vec<Delivery>> {
-        self.poller.begin_poll();
         if self.auto_commit {
-            self.poller.finish_own();
+            self.poller.finish();
         }
         self.poller.poll(self.max_polled, timeout).await
     }
 
     /// Marks the messages that this clone has polled as consumed, and waits until the brokers have stored the offsets.
-    /// A clone that has never polled marks the messages of all clones instead, even if they are still being processed.
     ///
     /// # Errors
     /// Fails if an offset was not stored. The error is [`Error::CommitLost`] if the queue has gone to another member,
     /// which gets the messages again.
     pub async fn commit(&self) -> Result<()> {
-        let max_other_clones = usize::MAX;
-        self.poller.finish_own_or_others(max_other_clones);
+        self.poller.finish();
         self.handle.commit().await
     }
 
@@ -178,7 +174,7 @@ impl PullConsumer {
     /// # Ok(()) }
     /// ```
     pub fn messages(&self) -> MessageStream {
-        MessageStream::new(self.handle.clone(), self.poller.polls.clone())
+        MessageStream::new(self.handle.clone(), self.poller.assignment.clone())
     }
 
     /// Subscribes the running consumer to a topic.
@@ -342,19 +338,6 @@ impl PullConsumer {
     /// The consumer's stats since its start. Queries the brokers for the queues' end offsets to compute the lag.
     pub async fn figures(&self) -> ConsumerFigures {
         self.handle.stats().await
-    }
-
-    /// Commits consumed messages, and leaves the group. With automatic commit, the messages of this clone's last poll
-    /// count as consumed. If this clone has never polled and only one other clone has, that clone's last poll counts.
-    ///
-    /// Call it only when the last poll is processed. Otherwise, as after a `select!`, call [`stop`](Self::stop).
-    pub async fn shutdown(&self) {
-        if self.auto_commit {
-            // If several clones have polled, one may still be working, so their messages are not marked.
-            let max_other_clones = 1;
-            self.poller.finish_own_or_others(max_other_clones);
-        }
-        _ = self.stop().await;
     }
 }
 

@@ -6,19 +6,19 @@ use std::time::Duration;
 
 use minimq_protocol::body::MessageQueue;
 
-use super::failure::{ordered_outcome, outcomes};
+use super::failure::{DeadLetters, ordered_outcome, outcomes};
 use super::handler::HandlerFn;
 use super::outcome::{FallibleOutcome, OrderedOutcome, Outcomes};
 use super::running::{ConsumerHandle, ConsumerSpec};
 use super::settings::{ReceiveSettings, StartFrom};
 use super::shared_methods::{shared_settings, status_and_stop};
-use crate::Delivery;
-use crate::core::Core;
+use crate::connection::core::Core;
+use crate::consumer::rebalance::Allocation;
 use crate::error::Result;
-use crate::filter::Filter;
-use crate::hooks::ConsumeHook;
-use crate::rebalance::Allocation;
-use crate::stats::ConsumerFigures;
+use crate::message::delivery::Delivery;
+use crate::message::filter::Filter;
+use crate::observing::hooks::ConsumeHook;
+use crate::observing::stats::ConsumerFigures;
 
 /// Builder of a [`PushConsumer`]. Start the consumer with [`run`](Self::run), or with the variant that fits your
 /// handler:
@@ -77,7 +77,8 @@ impl PushConsumerBuilder {
     }
 
     /// How often a failed message is delivered again before it becomes a dead letter. Default: 16 for concurrent
-    /// handlers, unlimited for ordered ones. A broadcasting consumer has no dead letters.
+    /// handlers, unlimited for ordered ones. A broadcasting member has no dead letters. It retries without limit, unless
+    /// you set one here, and then skips the message.
     pub fn max_retries(mut self, retries: i32) -> Self {
         self.spec.settings.max_retries = Some(retries.max(0));
         self
@@ -112,6 +113,8 @@ impl PushConsumerBuilder {
     /// `()`, a `Result<(), E>` or an [`Outcome`](crate::Outcome). After an error or a panic the message is delivered
     /// again, with the text of the error or panic as its [last error](Delivery::last_error).
     ///
+    /// A topic with `message.type=FIFO` is still handled in order, unless the consumer broadcasts.
+    ///
     /// ```no_run
     /// # async fn example(client: minimq_client::Client) -> minimq_client::Result<()> {
     /// let consumer = client.push_consumer("billing").subscribe("Orders", "*");
@@ -125,13 +128,14 @@ impl PushConsumerBuilder {
         Fut: Future<Output = O> + Send + 'static,
         O: Into<Outcomes>,
     {
+        let dead_letters = self.dead_letters();
         self.start(Box::new(move |mut deliveries| {
             // The batch size is 1. Keep a clone of the message, so that `outcomes` can record the handler's error in
             // it.
             let delivery = deliveries.swap_remove(0);
             let retained = [delivery.clone()];
             let handling = handler(delivery);
-            Box::pin(async move { outcomes(&retained, handling.await) })
+            Box::pin(async move { outcomes(&retained, handling.await, dead_letters) })
         }))
         .await
     }
@@ -152,10 +156,11 @@ impl PushConsumerBuilder {
         O: Into<Outcomes>,
     {
         self.spec.settings.handler_batch = batch;
+        let dead_letters = self.dead_letters();
         self.start(Box::new(move |deliveries| {
             let retained = deliveries.clone();
             let handling = handler(deliveries);
-            Box::pin(async move { outcomes(&retained, handling.await) })
+            Box::pin(async move { outcomes(&retained, handling.await, dead_letters) })
         }))
         .await
     }
@@ -188,11 +193,7 @@ impl PushConsumerBuilder {
             let delivery = deliveries.swap_remove(0);
             let retained = delivery.clone();
             let handling = handler(delivery);
-            Box::pin(async move {
-                ordered_outcome(retained, handling.await)
-                    .into_outcome(pause)
-                    .into()
-            })
+            Box::pin(async move { ordered_outcome(retained, handling.await, pause).into() })
         }))
         .await
     }
@@ -249,6 +250,13 @@ impl PushConsumerBuilder {
             .await
     }
 
+    fn dead_letters(&self) -> DeadLetters {
+        match self.spec.settings.broadcast {
+            true => DeadLetters::None,
+            false => DeadLetters::Kept,
+        }
+    }
+
     async fn start(self, handler: HandlerFn) -> Result<PushConsumer> {
         let handle = self.spec.start(Some(handler)).await?;
         Ok(PushConsumer { handle })
@@ -267,8 +275,7 @@ impl std::fmt::Debug for PushConsumerBuilder {
 /// background, as after [`stop`](Self::stop).
 ///
 /// Each message is delivered at least once. It is delivered again if its handler fails, if this process ends before
-/// the offset is committed, and sometimes when the queue gets a new owner. All members of a group must have the same
-/// subscriptions.
+/// the offset is committed, and sometimes when the queue gets a new owner.
 #[derive(Clone)]
 #[must_use = "the consumer stops when its last clone is dropped"]
 pub struct PushConsumer {
@@ -320,23 +327,11 @@ impl PushConsumer {
         self.handle.stats().await
     }
 
-    /// As [`try_commit`](Self::try_commit), but only logs a failure.
-    pub async fn commit(&self) {
-        if let Err(error) = self.try_commit().await {
-            tracing::warn!(group = self.group(), %error, "a commit has failed");
-        }
-    }
-
     /// Commits the consumed messages now, and waits until the brokers have stored the offsets. Few programs need this,
     /// because the consumer commits regularly and at its stop. The call also fails if a commit was
     /// [lost](crate::Error::CommitLost) since the last call.
-    pub async fn try_commit(&self) -> Result<()> {
+    pub async fn commit(&self) -> Result<()> {
         self.handle.commit().await
-    }
-
-    /// As [`stop`](Self::stop), but only logs a failure to commit the final offsets.
-    pub async fn shutdown(&self) {
-        _ = self.stop().await;
     }
 }
 

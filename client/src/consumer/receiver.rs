@@ -9,10 +9,10 @@ use super::receiving::{Inbox, Taken};
 use super::running::{ConsumerHandle, ConsumerSpec, Mode};
 use super::settings::{ReceiveSettings, StartFrom};
 use super::shared_methods::status_and_stop;
-use crate::core::Core;
+use crate::connection::core::Core;
 use crate::error::{Error, Result};
-use crate::filter::Filter;
-use crate::stats::ConsumerFigures;
+use crate::message::filter::Filter;
+use crate::observing::stats::ConsumerFigures;
 
 /// Settings of a [`Receiver`].
 #[must_use = "a receiver joins its group only with `start`"]
@@ -35,9 +35,9 @@ impl ReceiverBuilder {
         self
     }
 
-    /// Where a new group starts: at the [end](StartFrom::End), which is the default, or at the beginning.
+    /// Where a new group starts: at the [beginning](StartFrom::Beginning), which is the default, or at the end.
     pub fn start_from(mut self, from: StartFrom) -> Self {
-        self.spec.settings.from = from;
+        self.spec.settings.from = Some(from);
         self
     }
 
@@ -48,8 +48,8 @@ impl ReceiverBuilder {
         self
     }
 
-    /// Makes the broker extend the invisible time while this consumer is alive, up to 3 hours. Each message must then
-    /// be acknowledged, retried or rejected. If the consumer ends, its messages are redelivered within 2 s. Off by
+    /// Makes the broker extend the invisible time while this consumer is alive, up to 3 hours, until
+    /// the message is settled or dropped. If the consumer ends, its messages are redelivered within 2 s. Off by
     /// default.
     pub fn renew(mut self, on: bool) -> Self {
         self.receiving.auto_renew = on;
@@ -74,6 +74,13 @@ impl ReceiverBuilder {
     /// decompresses at most one message from each broker, and gives the other compressed messages back.
     pub fn max_held_bytes(mut self, bytes: usize) -> Self {
         self.spec.settings.limits.bytes = bytes;
+        self
+    }
+
+    /// How long a [stop](Receiver::stop) waits for the messages that the application holds and has not settled: 10 s by
+    /// default. Choose a time longer than your longest job.
+    pub fn drain(mut self, time: Duration) -> Self {
+        self.spec.settings.drain = Some(time);
         self
     }
 
@@ -114,9 +121,10 @@ impl std::fmt::Debug for ReceiverBuilder {
 /// for message in receiver.receive(10, Duration::from_secs(20)).await? {
 ///     match message.body().is_empty() {
 ///         true => message.retry_after(Duration::from_secs(60)).await?,
-///         false => message.ack().await?,
+///         false => message.finish(),
 ///     }
 /// }
+/// receiver.stop().await?;
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
@@ -129,17 +137,18 @@ pub struct Receiver {
 impl Receiver {
     status_and_stop!("Receiver");
 
-    /// Returns up to `most` messages as soon as any are available; a broker returns at most 32 at a time. Returns an
-    /// empty list if none arrives within `wait`. While brokers are unreachable, it keeps trying until `wait` is over.
-    /// Safe to cancel.
+    /// Returns up to `most` messages as soon as any are available. Returns an empty list if none arrives within `wait`.
+    /// While brokers are unreachable, it keeps trying until `wait` is over. It takes longer than `wait` if a broker is
+    /// still passing over messages that a filter drops. Safe to cancel.
     ///
-    /// All brokers are asked at once, so more messages may arrive than this call returns. Those that no call takes
-    /// within 100 ms are returned to their broker. That does not count as a delivery attempt.
+    /// Each broker is asked for at most 32 messages, and all are asked at once. While you [`finish`](Taken::finish)
+    /// messages quickly, the receiver also fetches about 10 ms of work ahead. Messages that no call takes within 100 ms
+    /// are returned to their broker. That does not count as a delivery attempt.
     pub async fn receive(&self, most: usize, wait: Duration) -> Result<Vec<Taken>> {
         if most == 0 {
             return Err(Error::invalid("most", "must be at least 1"));
         }
-        self.inbox.receive(most, wait).await
+        self.inbox.receive_for_loop(most, wait).await
     }
 
     /// Acknowledges messages of this receiver, with one request for each broker. A message that has been redelivered
@@ -148,8 +157,18 @@ impl Receiver {
         self.inbox.acknowledge(messages).await
     }
 
-    /// The messages as a stream, which continues after errors and ends at shutdown. It requests one message at a time,
-    /// so that no message uses up its invisible time in a buffer.
+    /// Waits until the brokers have stored the acknowledgements of all messages that you have
+    /// [finished](Taken::finish). [`stop`](Self::stop) does that too.
+    ///
+    /// # Errors
+    /// Fails with [`Error::CommitLost`] if an acknowledgement has failed since the last call, so that a finished
+    /// message may be delivered again.
+    pub async fn commit(&self) -> Result<()> {
+        self.handle.commit().await
+    }
+
+    /// The messages as a stream, which continues after errors and ends at the stop. It [receives](Self::receive) one
+    /// message at a time, so that no message uses up its invisible time in a buffer.
     ///
     /// ```no_run
     /// # async fn example(receiver: minimq_client::Receiver) -> minimq_client::Result<()> {
@@ -159,14 +178,15 @@ impl Receiver {
     /// while let Some(message) = messages.next().await {
     ///     let message = message?;
     ///     println!("{:?}", message.body());
-    ///     message.ack().await?;
+    ///     message.finish();
     /// }
     /// # Ok(()) }
     /// ```
     pub fn messages(&self) -> impl Stream<Item = Result<Taken>> + Send + Unpin + use<> {
         Box::pin(futures_util::stream::unfold(
-            self.clone(),
+            Some(self.clone()),
             |receiver| async move {
+                let receiver = receiver?;
                 loop {
                     let long_poll_time = receiver.handle.membership.settings.pull_hold;
                     match receiver
@@ -176,8 +196,9 @@ impl Receiver {
                     {
                         Ok(None) => {}
                         Err(Error::Closed) => return None,
-                        Ok(Some(message)) => return Some((Ok(message), receiver)),
-                        Err(error) => return Some((Err(error), receiver)),
+                        Err(error @ Error::RuntimeEnded) => return Some((Err(error), None)),
+                        Ok(Some(message)) => return Some((Ok(message), Some(receiver))),
+                        Err(error) => return Some((Err(error), Some(receiver))),
                     }
                 }
             },
@@ -187,12 +208,6 @@ impl Receiver {
     /// The consumer's stats since its start. The lag is that of the whole group.
     pub async fn figures(&self) -> ConsumerFigures {
         self.handle.stats().await
-    }
-
-    /// Calls [`stop`](Self::stop) and ignores its result. Messages that were fetched but not yet returned by
-    /// [`receive`](Self::receive) go back to their broker.
-    pub async fn shutdown(&self) {
-        _ = self.stop().await;
     }
 }
 

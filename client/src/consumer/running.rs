@@ -19,12 +19,13 @@ use super::membership::Membership;
 use super::pulling::{AssignedQueue, Assignment, follow_group_pause, keep_balanced};
 use super::receiving::{Inbox, handle_each, report_stalls};
 use super::settings::Settings;
-use crate::Delivery;
-use crate::core::{ConsumerMember, Core};
+use crate::connection::core::{ConsumerMember, Core};
 use crate::error::{Error, Result};
-use crate::filter::{Filter, FilterUpload, Subscription};
-use crate::stats::ConsumerFigures;
-use crate::trace::{TraceKind, Tracer};
+use crate::message::delivery::Delivery;
+use crate::message::filter::{Filter, FilterUpload, Subscription};
+use crate::observing::stats::ConsumerFigures;
+use crate::observing::trace::{TraceKind, Tracer};
+use crate::producer::start_tracer;
 
 /// What a builder has collected for a consumer that has not started yet.
 pub(super) struct ConsumerSpec {
@@ -163,12 +164,13 @@ impl ConsumerSpec {
         let tracer = settings
             .trace
             .as_ref()
-            .map(|topic| Tracer::start(&core, &group, TraceKind::Consume, topic))
+            .map(|topic| start_tracer(&core, &group, TraceKind::Consume, topic))
             .transpose()?;
         if let Some(tracer) = &tracer {
             settings.hooks.push(tracer.clone());
         }
         let membership = Membership::new(core, group, settings);
+        membership.check_running()?;
         for subscription in subscriptions {
             membership.subscribe(subscription);
         }
@@ -231,7 +233,7 @@ impl Consumer {
             assignment.record_start_offsets(topic).await;
         }
         match route {
-            Ok(_) => {}
+            Ok(_) | Err(Error::RoutePending { .. }) => {}
             Err(Error::TopicNotFound { .. }) if topic.starts_with(name::RETRY_PREFIX) => {}
             Err(Error::TopicNotFound { .. }) => {
                 tracing::warn!(
@@ -263,9 +265,7 @@ impl Consumer {
 
     pub(super) async fn subscribe(&self, topic: &str, filter: Filter) -> Result<()> {
         let membership = &self.membership;
-        if membership.stopping.is_cancelled() {
-            return Err(Error::Closed);
-        }
+        membership.check_running()?;
         let subscription = new_subscription(&membership.core, topic, filter)?;
         if let Err(error) = self.prepare_topic(&subscription.topic).await {
             tracing::warn!(%topic, %error, "the topic is consumed once its route is known");
@@ -328,16 +328,21 @@ impl Consumer {
     }
 
     pub(super) async fn commit(&self) -> Result<()> {
+        self.membership.health.check_runtime()?;
         match &self.mode {
             Mode::Pulling(assignment) => assignment.commit().await,
-            // `Receiving` has no offsets to commit, so only report failed acknowledgements.
-            Mode::Receiving(_) => self.membership.health.check_commits(),
+            Mode::Receiving(inbox) => {
+                inbox.flush().await;
+                self.membership.health.check_runtime()?;
+                self.membership.health.check_commits()
+            }
         }
     }
 
     pub(super) async fn stop(self: &Arc<Self>) -> Result<()> {
         self.begin_stop();
         self.membership.stopped.cancelled().await;
+        self.membership.health.check_runtime()?;
         self.membership.health.check_commits()
     }
 
@@ -346,12 +351,11 @@ impl Consumer {
         self.stop.call_once(|| {
             self.membership.health.mark_stopping();
             self.membership.stopping.cancel();
-            // The guard signals `stopped` even if the runtime drops the task, so that callers of `stop` never hang.
-            let stopped = self.membership.stopped.clone().drop_guard();
+            let watch = self.membership.runtime_watch();
             let consumer = self.clone();
             self.membership.core.spawn_cleanup(async move {
                 consumer.drain_and_leave().await;
-                drop(stopped);
+                drop(watch);
             });
         });
     }
@@ -395,7 +399,7 @@ impl ConsumerMember for RegisteredConsumer {
     fn heartbeat(&self) -> ConsumerData {
         let membership = &self.0.membership;
         ConsumerData {
-            consume_from_where: Some(membership.settings.from.to_wire()),
+            consume_from_where: Some(membership.settings.start_from().to_wire()),
             consume_type: Some(self.0.consume_type()),
             group_name: membership.group.clone(),
             message_model: Some(membership.settings.model()),
@@ -435,6 +439,7 @@ impl ConsumerMember for RegisteredConsumer {
         &self,
         topic: String,
         mut offsets: BTreeMap<MessageQueue, i64>,
+        chosen_ms: Option<i64>,
     ) -> BoxFuture<'static, ()> {
         let consumer = self.0.clone();
         async move {
@@ -448,7 +453,7 @@ impl ConsumerMember for RegisteredConsumer {
             tracing::info!(group, %topic, "a broker moves the offsets of {} queues", offsets.len());
             let seeks = offsets
                 .iter()
-                .map(|(queue, offset)| assignment.seek(queue, *offset));
+                .map(|(queue, offset)| assignment.follow_seek(queue, *offset, chosen_ms));
             for error in join_all(seeks).await.into_iter().filter_map(Result::err) {
                 tracing::warn!(group, %error, "an offset was not moved");
             }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use minimq_protocol::body::{ConsumeFromWhere, MessageModel, MessageQueue};
 
+use crate::consumer::process_queue::BufferLimits;
+use crate::consumer::rebalance::Allocation;
 use crate::error::{Error, Result};
-use crate::hooks::ConsumeHook;
-use crate::process_queue::BufferLimits;
-use crate::rebalance::Allocation;
+use crate::observing::hooks::ConsumeHook;
 
 /// Lower bound of all periods, so that a period of zero does not cause a busy loop.
 pub(super) const MIN_PERIOD: Duration = Duration::from_millis(10);
@@ -17,16 +17,18 @@ pub(super) const MAX_HOLD: Duration = Duration::from_secs(3600);
 pub(super) const MAX_INVISIBLE: Duration =
     Duration::from_millis(minimq_protocol::header::LONGEST_INVISIBLE_MS as u64);
 
-/// Where a group starts in a queue without a stored offset.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+/// Where a new group starts. A group that has run before continues at its stored offsets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum StartFrom {
-    /// At the end: the group gets every message that is sent after its first consumer has finished starting. It may
-    /// also get older messages, if their broker was unavailable during that start, or, as in RocketMQ, if the topic is
-    /// so young that all its messages are still in the broker's memory.
-    #[default]
-    End,
-    /// At the beginning.
+    /// At the oldest message that the topic still has. This is the default, except for a broadcasting member.
     Beginning,
+    /// At the end: the group gets every message that is sent after its first consumer has finished starting, and none
+    /// that was stored before that start began. This is the default for a broadcasting member.
+    ///
+    /// A broker that is unavailable during the start may deliver older messages too. So does a broker of RocketMQ, if
+    /// all the queue's messages are still in its memory.
+    End,
     /// At the first message stored at or after this time, in ms since 1970.
     Time(i64),
 }
@@ -68,7 +70,8 @@ pub(crate) struct Settings {
     pub(crate) receiving: Option<ReceiveSettings>,
     pub(crate) broadcast: bool,
     pub(crate) is_ordered: bool,
-    pub(crate) from: StartFrom,
+    /// `None` if the application has not chosen.
+    pub(crate) from: Option<StartFrom>,
     pub(crate) allocation: Allocation,
     pub(crate) concurrency: usize,
     /// The most messages that one handler call gets.
@@ -97,7 +100,7 @@ impl Default for Settings {
             receiving: None,
             broadcast: false,
             is_ordered: false,
-            from: StartFrom::End,
+            from: None,
             allocation: Allocation::Average,
             concurrency: 20,
             handler_batch: 1,
@@ -127,6 +130,21 @@ impl Settings {
     /// set no drain time, a rebalance first lets handlers run until their timeout, and only then begins this wait.
     pub(crate) fn drain(&self) -> Duration {
         self.drain.unwrap_or(Duration::from_secs(10))
+    }
+
+    /// A group must process every message. A broadcasting member is new with each new machine, and would then repeat
+    /// the topic's whole history.
+    pub(crate) fn start_from(&self) -> StartFrom {
+        match self.from {
+            Some(from) => from,
+            None if self.broadcast => StartFrom::End,
+            None => StartFrom::Beginning,
+        }
+    }
+
+    /// Whether a message that has failed after so many retries has reached the limit that the application has set.
+    pub(crate) fn is_out_of_retries(&self, retries: i32) -> bool {
+        self.max_retries.is_some_and(|max| retries >= max)
     }
 
     pub(crate) fn model(&self) -> MessageModel {
@@ -186,7 +204,7 @@ impl Settings {
                     "broadcasting needs pulling; or give each member a group of its own",
                 ));
             }
-            if matches!(self.from, StartFrom::Time(_)) {
+            if matches!(self.start_from(), StartFrom::Time(_)) {
                 return Err(Error::invalid(
                     "receiving",
                     "StartFrom::Time needs pulling; or move the group with `mqadmin group seek`",

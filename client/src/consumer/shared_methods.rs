@@ -10,8 +10,8 @@ macro_rules! shared_settings {
             self
         }
 
-        /// Every member gets every message. Offsets are stored in a file on this machine, and failed messages are not
-        /// delivered again. Off by default: members share the queues.
+        /// Every member gets every message. Offsets are stored in a file on this machine, and the member retries
+        /// failed messages itself. Off by default: members share the queues.
         ///
         /// If a machine runs several members, give each client a [name](crate::ClientBuilder::instance) that stays the
         /// same across restarts, so that it finds its offset file again.
@@ -20,9 +20,9 @@ macro_rules! shared_settings {
             self
         }
 
-        /// Where the group starts in queues that it has never consumed. Default: [`StartFrom::End`].
+        /// Where a new group starts. Default: [`StartFrom::Beginning`], or [`StartFrom::End`] for a broadcasting member.
         pub fn start_from(mut self, from: StartFrom) -> Self {
-            self.spec.settings.from = from;
+            self.spec.settings.from = Some(from);
             self
         }
 
@@ -72,7 +72,7 @@ macro_rules! shared_settings {
         }
 
         /// The interval between offset commits: 5 s by default, and at least 10 ms. Offsets are also committed at
-        /// shutdown.
+        /// the stop.
         pub fn commit_every(mut self, period: Duration) -> Self {
             self.spec.settings.commit_every = period.max(super::settings::MIN_PERIOD);
             self
@@ -86,8 +86,8 @@ macro_rules! shared_settings {
         }
 
         /// How long a stop or a rebalance waits for running handlers. After that the handlers are cancelled, and their
-        /// messages are delivered again. For a pull consumer, a rebalance waits this long for the messages that the
-        /// application has polled. Choose a time longer than your longest job.
+        /// messages are delivered again. A pull consumer waits this long for the messages that the application has
+        /// polled. Choose a time longer than your longest job.
         ///
         /// By default these waits take up to 10 s, except that a rebalance lets handlers run until their
         /// [timeout](crate::PushConsumerBuilder::handler_timeout).
@@ -142,7 +142,7 @@ macro_rules! status_and_stop {
         /// # }
         /// ```
         #[must_use]
-        pub fn status(&self) -> crate::ConsumerStatus {
+        pub fn status(&self) -> super::status::ConsumerStatus {
             self.handle.membership.status()
         }
 
@@ -156,14 +156,14 @@ macro_rules! status_and_stop {
         /// }
         /// # }
         /// ```
-        pub fn events(&self) -> crate::ConsumerEvents {
+        pub fn events(&self) -> super::status::ConsumerEvents {
             self.handle.membership.health.events()
         }
 
-        /// Stops the consumer and all its clones. It gives running handlers the [drain
-        /// time](crate::PushConsumerBuilder::drain) to finish, commits the consumed messages, and leaves the group.
-        /// Messages that the application has neither acknowledged nor committed are delivered again, including those of
-        /// the last poll.
+        /// Stops the consumer and all its clones. It hands out no further message, and gives running jobs the [drain
+        /// time](crate::PushConsumerBuilder::drain) to finish. Those are the calls of a handler, and the unfinished
+        /// messages that your own loop still holds. Then it commits what is finished, and leaves the group. All other
+        /// messages are delivered again.
         ///
         /// The stop runs in its own task. It goes on if this call is cancelled, and every caller waits for its end.
         ///

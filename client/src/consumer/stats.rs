@@ -8,8 +8,8 @@ use minimq_protocol::body::ConsumeStatus;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::clock::now_ms;
-use crate::stats::ConsumerCounters;
+use crate::observing::stats::ConsumerCounters;
+use crate::system::clock::now_ms;
 
 const RATE_WINDOW_SECS: u64 = 60;
 const FAILURE_WINDOW_SECS: u64 = 3600;

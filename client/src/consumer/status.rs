@@ -26,7 +26,7 @@ pub enum ConsumerState {
     Failing,
     /// The consumer is waiting for its handlers and handing over its queues.
     Stopping,
-    /// The consumer has left its group.
+    /// The consumer has left its group, or has ended with its runtime.
     Stopped,
 }
 
@@ -83,6 +83,8 @@ impl fmt::Display for ConsumerProblem {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConsumerPart {
+    /// All of the consumer.
+    Consumer,
     /// Finding the queues of a topic, and sharing them with the group.
     Topic(String),
     /// Pulling a queue and consuming its messages.
@@ -99,6 +101,7 @@ pub enum ConsumerPart {
 impl fmt::Display for ConsumerPart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Consumer => write!(f, "the consumer"),
             Self::Topic(topic) => write!(f, "topic {topic}"),
             Self::Queue(queue) => write!(
                 f,

@@ -5,10 +5,10 @@ use tokio::time::Instant;
 use tracing::Span;
 
 use super::membership::Membership;
-use crate::Delivery;
-use crate::clock::now_ms;
-use crate::hooks::{Consuming, HandlerEnd};
-use crate::panics::catch_panic;
+use crate::message::delivery::Delivery;
+use crate::observing::hooks::{Consuming, HandlerEnd};
+use crate::system::clock::now_ms;
+use crate::system::panics::catch_panic;
 
 /// Lasts for one handler call, from the `before` hooks to the `after` hooks. Holds `None` if there are no hooks.
 pub(super) struct HookScope<'a>(Option<HandlerCall<'a>>);

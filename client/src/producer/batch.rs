@@ -7,11 +7,11 @@ use minimq_protocol::message_id::MAX_ID_LEN;
 use minimq_protocol::name;
 use minimq_protocol::properties::{PropertiesBuf, name as property};
 
-use super::outgoing::Outgoing;
 use super::shared::ProducerState;
-use crate::clock::now_ms;
 use crate::error::{Error, Result};
 use crate::message::Message;
+use crate::message::outgoing::Outgoing;
+use crate::system::clock::now_ms;
 
 /// An estimate of the bytes that this library's own properties add to a message.
 const SYSTEM_PROPERTIES_BYTES: usize = 96;
@@ -44,7 +44,7 @@ impl Outgoing {
         let Some(first) = messages.first() else {
             return Err(Error::invalid("batch", "it has no message"));
         };
-        let (first_topic, waits_for_store) = (first.topic.clone(), first.waits_for_store());
+        let first_topic = first.topic.clone();
         let dedup_id = messages
             .iter()
             .find_map(Message::get_dedup_id)
@@ -63,10 +63,9 @@ impl Outgoing {
         let mut unique_keys = String::with_capacity(messages.len() * (MAX_ID_LEN + 1));
         for mut message in messages {
             producer.add_producer_properties(&mut message);
-            if message.topic != first_topic || message.waits_for_store() != waits_for_store {
+            if message.topic != first_topic {
                 return Err(refuse(
-                    "all messages of a batch must have the same topic and the same setting for waiting until they are \
-                     stored".to_owned(),
+                    "all messages of a batch must have the same topic".to_owned(),
                 ));
             }
             if message.is_delayed() {
@@ -103,22 +102,14 @@ impl Outgoing {
         }
         Ok(Self {
             dedup_id,
-            ..Self::from_records(topic, waits_for_store, body.freeze(), unique_keys)
+            ..Self::from_records(topic, body.freeze(), unique_keys)
         })
     }
 
     /// `unique_keys` are the messages' ids, joined by `,`.
-    pub(super) fn from_records(
-        topic: String,
-        waits_for_store: bool,
-        body: Bytes,
-        unique_keys: String,
-    ) -> Self {
+    pub(super) fn from_records(topic: String, body: Bytes, unique_keys: String) -> Self {
         let mut properties = PropertiesBuf::new();
-        properties.push(
-            property::WAIT,
-            if waits_for_store { "true" } else { "false" },
-        );
+        properties.push(property::WAIT, "true");
         Self {
             code: request::SEND_BATCH_MESSAGE,
             properties,

@@ -1,6 +1,5 @@
 //! Automatic batching for `Producer::send_batched`. Each message is encoded directly into the open batch of its topic.
-//! Its *sender*, the calling task, waits for the result of the whole batch. Messages that wait for flush and
-//! replication (`waits_for_store`) are batched separately from the others.
+//! Its *sender*, the calling task, waits for the result of the whole batch.
 //!
 //! A message takes this path:
 //!
@@ -33,17 +32,17 @@ use tokio::time::{Instant, timeout_at};
 use super::batching::Batching;
 use super::fast_path::{FastSend, PROPERTIES};
 use super::open_batches::{
-    Batch, BatchOutcome, BatchReceipt, Batcher, FullBatch, MAX_POOLED_BUFFERS, OpenBatches,
+    Batch, BatchOutcome, BatchResult, Batcher, FullBatch, MAX_POOLED_BUFFERS, OpenBatches,
     TopicBatches,
 };
-use super::outgoing::{Outgoing, SendTarget};
-use super::receipt::SendReceipt;
 use super::send::acquire_within;
 use super::shared::ProducerState;
 use super::unique_key::UniqueKey;
-use crate::clock::now_ms;
 use crate::error::{Error, Result};
 use crate::message::Message;
+use crate::message::outgoing::{Outgoing, SendTarget};
+use crate::receipt::SendReceipt;
+use crate::system::clock::now_ms;
 
 /// A message's place in its batch.
 struct BatchSlot {
@@ -235,7 +234,6 @@ impl Batcher {
             linger,
         } = self.batching;
         let len = BATCH_RECORD_OVERHEAD + message.body.len() + properties.len();
-        let waits_for_store = message.waits_for_store();
         let mut open = self.open.lock();
         if open.closed {
             return Err(Error::Closed);
@@ -243,23 +241,19 @@ impl Batcher {
         let [previous_batch, filled_batch] = closed;
         let topic = open.topic(shared, &message.topic)?;
         if topic
-            .batch(waits_for_store)
+            .open
+            .as_ref()
             .is_some_and(|batch| batch.bytes + len > max_bytes)
         {
-            *previous_batch = topic.take(waits_for_store);
+            *previous_batch = topic.take();
         }
-        let batch = &mut topic.batches[usize::from(waits_for_store)];
-        let batch = batch.get_or_insert_with(|| {
+        let batch = topic.open.get_or_insert_with(|| {
             let records = self.buffer_pool.lock().pop().unwrap_or_default();
-            Batch::new(
-                linger,
-                records,
-                topic.last_counts[usize::from(waits_for_store)],
-            )
+            Batch::new(linger, records, topic.last_count)
         });
         let slot = batch.put(message, key, properties, len, max_bytes)?;
         if batch.count >= max_messages || batch.bytes >= max_bytes {
-            *filled_batch = topic.take(waits_for_store);
+            *filled_batch = topic.take();
         } else if !open.is_timer_armed {
             // Wake `send_due_batches`, which has no deadline while no batch is open.
             open.is_timer_armed = true;
@@ -281,20 +275,15 @@ impl OpenBatches {
     fn take(&mut self, predicate: impl Fn(&Batch) -> bool) -> Vec<FullBatch> {
         let mut closed = Vec::new();
         for topic in self.topics.values_mut() {
-            for waits_for_store in [false, true] {
-                if topic.batch(waits_for_store).is_some_and(&predicate) {
-                    closed.extend(topic.take(waits_for_store));
-                }
+            if topic.open.as_ref().is_some_and(&predicate) {
+                closed.extend(topic.take());
             }
         }
         closed
     }
 
     fn earliest_due(&self) -> Option<Instant> {
-        let batches = self
-            .topics
-            .values()
-            .flat_map(|topic| topic.batches.iter().flatten());
+        let batches = self.topics.values().flat_map(|topic| &topic.open);
         batches.map(|batch| batch.due).min()
     }
 }
@@ -306,23 +295,17 @@ impl TopicBatches {
         name::check_send_allowed(&name)?;
         Ok(Self {
             name,
-            batches: [None, None],
-            last_counts: [0; 2],
+            open: None,
+            last_count: 0,
         })
     }
 
-    fn batch(&self, waits_for_store: bool) -> Option<&Batch> {
-        self.batches[usize::from(waits_for_store)].as_ref()
-    }
-
-    fn take(&mut self, waits_for_store: bool) -> Option<FullBatch> {
+    fn take(&mut self) -> Option<FullBatch> {
         // The batch is empty if its first message could not be encoded.
-        let batch = self.batches[usize::from(waits_for_store)].take();
-        let batch = batch.filter(|batch| batch.count > 0)?;
-        self.last_counts[usize::from(waits_for_store)] = batch.count;
+        let batch = self.open.take().filter(|batch| batch.count > 0)?;
+        self.last_count = batch.count;
         Some(FullBatch {
             topic: self.name.clone(),
-            waits_for_store,
             batch,
         })
     }
@@ -434,11 +417,7 @@ async fn send_closed_batch(
     closed: FullBatch,
     permit: impl Future<Output = std::result::Result<OwnedSemaphorePermit, AcquireError>>,
 ) {
-    let FullBatch {
-        topic,
-        waits_for_store,
-        batch,
-    } = closed;
+    let FullBatch { topic, batch } = closed;
     // If this task is dropped, as when the runtime ends, the reporter fails the waiting senders.
     let reporter = ResultReporter(batch.outcome);
     let (started, timeout) = (Instant::now(), shared.settings.timeout);
@@ -449,9 +428,7 @@ async fn send_closed_batch(
     let outgoing = permit.and_then(|permit| {
         let outgoing = match batch.only_message {
             Some((message, key)) => Outgoing::with_key(&shared, message, key.as_str().to_owned())?,
-            None => {
-                Outgoing::from_records(topic, waits_for_store, batch.records.freeze(), batch.keys)
-            }
+            None => Outgoing::from_records(topic, batch.records.freeze(), batch.keys),
         };
         Ok((permit, outgoing))
     });
@@ -466,15 +443,12 @@ async fn send_closed_batch(
         }
         Err(error) => Err(error),
     };
-    reporter.send(result.map(|combined| BatchReceipt::new(combined, batch.count)));
+    reporter.send(BatchResult::new(result, batch.count));
 }
 
 impl BatchSlot {
     fn receipt(&self) -> Option<Result<SendReceipt>> {
-        match self.outcome.result.get()? {
-            Ok(batch_receipt) => Some(Ok(batch_receipt.receipt(self.index))),
-            Err(error) => Some(Err(error.clone())),
-        }
+        Some(self.outcome.result.get()?.of_message(self.index))
     }
 
     fn poll(&self, cx: &Context<'_>) -> Poll<Result<SendReceipt>> {
@@ -499,7 +473,7 @@ impl BatchSlot {
 struct ResultReporter(Arc<BatchOutcome>);
 
 impl ResultReporter {
-    fn send(&self, result: Result<BatchReceipt>) {
+    fn send(&self, result: BatchResult) {
         if self.0.result.set(result).is_err() {
             return;
         }
@@ -511,7 +485,7 @@ impl ResultReporter {
 impl Drop for ResultReporter {
     fn drop(&mut self) {
         if self.0.result.get().is_none() {
-            self.send(Err(Error::Closed));
+            self.send(BatchResult::new(Err(Error::Closed), 0));
         }
     }
 }

@@ -5,10 +5,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::{Error, Result};
-use crate::time_limits::FOREVER;
+use crate::settings::time_limits::FOREVER;
 
 /// The limits of a batch. [`Producer::send_batched`](super::Producer::send_batched) collects messages, and sends them
 /// as soon as one of these limits is reached.
+///
+/// [`send_in_group_batched`](super::Producer::send_in_group_batched) and `send_keyed_batched` have one batch in flight
+/// for each queue. The batch behind it may outgrow `max_bytes` and `max_messages`, up to 512 KiB, if the broker takes
+/// that much and no quota limits the rate of the sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Batching {
     /// Maximum size of a batch, counting bodies, properties, and 22 bytes of framing for each message. A message that

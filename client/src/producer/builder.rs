@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::batching::Batching;
+use super::compression::MAX_OFF_THREAD;
 use super::contained_hook::PanicSafeHook;
 use super::handle::Producer;
 use super::open_batches::Batcher;
@@ -19,15 +20,18 @@ use super::pending_queues::PendingQueues;
 use super::queue_choice::QueueSelector;
 use super::settings::Settings;
 use super::shared::ProducerState;
-use super::transaction_state::{TransactionChecker, TransactionState};
-use crate::Delivery;
-use crate::core::Core;
+use super::trace_sender;
+use crate::connection::core::Core;
+use crate::connection::core::TRACE_GROUP_PREFIX;
 use crate::error::{Error, Result};
-use crate::hooks::SendHook;
-use crate::shutdown::Shutdown;
-use crate::stats::SendCounters;
-use crate::time_limits;
-use crate::trace::{TraceKind, Tracer};
+use crate::message::delivery::Delivery;
+use crate::message::transaction_state::{TransactionChecker, TransactionState};
+use crate::observing::hooks::SendHook;
+use crate::observing::stats::SendCounters;
+use crate::observing::trace::{TraceKind, Tracer};
+use crate::settings::time_limits;
+use crate::system::shutdown::Shutdown;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Maximum number of concurrent transaction checks. Further checks are ignored, and the broker repeats them.
 const MAX_TRANSACTION_CHECKS: usize = 2000;
@@ -100,7 +104,6 @@ impl ProducerBuilder {
                     NOT_IN_CURRENT_UNIT,
                     FLOW_CONTROL,
                 ],
-                retry_if_unconfirmed: false,
                 max_message_size: 4 << 20,
                 compression_threshold: DEFAULT_THRESHOLD,
                 compression: CompressionType::Zlib,
@@ -108,7 +111,6 @@ impl ProducerBuilder {
                 new_topic_queues: 4,
                 max_in_flight: 4096,
                 batching: None,
-                strict_order: false,
             },
             wants_compression: false,
             avoid_slow_brokers: false,
@@ -149,15 +151,11 @@ impl ProducerBuilder {
     /// The broker response codes after which another attempt is made. Default: `SYSTEM_ERROR` (1), `SYSTEM_BUSY` (2),
     /// `SERVICE_NOT_AVAILABLE` (14), `NO_PERMISSION` (16), `TOPIC_NOT_EXIST` (17), `NO_BUYER_ID` (204),
     /// `NOT_IN_CURRENT_UNIT` (205) and `FLOW_CONTROL` (215).
+    ///
+    /// The codes of [`Error::Unconfirmed`], 10 to 12, are not among them. That message is stored, so each further
+    /// attempt adds a copy, unless the topic deduplicates it.
     pub fn retry_codes(mut self, codes: impl IntoIterator<Item = i32>) -> Self {
         self.settings.retry_codes = codes.into_iter().collect();
-        self
-    }
-
-    /// Sends again if a message was stored but flush or replication was not confirmed. This creates duplicates,
-    /// unless the topic has `dedup.window`. Off by default.
-    pub fn retry_if_unconfirmed(mut self, on: bool) -> Self {
-        self.settings.retry_if_unconfirmed = on;
         self
     }
 
@@ -167,14 +165,15 @@ impl ProducerBuilder {
         self
     }
 
-    /// Bodies of at least this size are compressed: 4096 bytes by default. `usize::MAX` turns compression off.
+    /// Bodies of at least this size are compressed: 4096 bytes by default. `usize::MAX` turns compression off. A
+    /// body is sent as it is if it does not shrink or, from 16 KiB on, if a sample of it does not.
     pub fn compress_from(mut self, bytes: usize) -> Self {
         self.settings.compression_threshold = bytes;
         self.wants_compression = true;
         self
     }
 
-    /// How bodies are compressed. Default: zlib, level 5. RocketMQ consumers before 4.9.4 can read only zlib. Each
+    /// How bodies are compressed. Default: zlib, level 1. RocketMQ consumers before 4.9.4 can read only zlib. Each
     /// codec needs the Cargo feature of the same name; without the feature `zlib`, the default is not to compress.
     pub fn compression(mut self, kind: CompressionType, level: i32) -> Self {
         self.wants_compression = true;
@@ -203,17 +202,6 @@ impl ProducerBuilder {
         self
     }
 
-    /// Keeps each key of [`Producer::send_keyed`] in its queue even while that queue's broker is down: the send waits
-    /// for the broker until its [`timeout`](Self::timeout), and then fails. Off by default.
-    ///
-    /// A producer that starts while a broker is down does not see that broker's queues, and so maps keys differently.
-    /// To prevent this, give the topic a fixed queue list (`mqadmin updateTopic -o true`). Keys also move if you change
-    /// the number of queues.
-    pub fn strict_order(mut self, on: bool) -> Self {
-        self.settings.strict_order = on;
-        self
-    }
-
     /// Avoids brokers that were slow or failed, for up to 10 minutes. Off by default.
     pub fn avoid_slow_brokers(mut self, on: bool) -> Self {
         self.avoid_slow_brokers = on;
@@ -222,7 +210,7 @@ impl ProducerBuilder {
 
     /// Sets the callback that tells the broker whether to commit or roll back a transaction whose outcome it has not
     /// received. The broker may ask about a transaction of any producer in the group, so the answer must come from
-    /// shared state, such as a database.
+    /// shared state, such as a database. It is not called for a transaction that is still running in this process.
     pub fn transaction_checker<F, Fut>(mut self, checker: F) -> Self
     where
         F: Fn(Delivery) -> Fut + Send + Sync + 'static,
@@ -255,7 +243,7 @@ impl ProducerBuilder {
     pub async fn build(mut self) -> Result<Producer> {
         let group = self.core.add_namespace(&self.group);
         let tracer = match self.trace_topic.take() {
-            Some(topic) => Some(Tracer::start(
+            Some(topic) => Some(start_tracer(
                 &self.core,
                 &group,
                 TraceKind::Produce,
@@ -266,7 +254,7 @@ impl ProducerBuilder {
         self.build_with_tracer(tracer)
     }
 
-    pub(crate) fn build_with_tracer(mut self, tracer: Option<Arc<Tracer>>) -> Result<Producer> {
+    fn build_with_tracer(mut self, tracer: Option<Arc<Tracer>>) -> Result<Producer> {
         let group = self.core.add_namespace(&self.group);
         name::check_group(&group)?;
         if group == name::DEFAULT_PRODUCER_GROUP {
@@ -276,7 +264,7 @@ impl ProducerBuilder {
             ));
         }
         self.settings.validate_and_clamp()?;
-        // `send_keyed_batched` always batches, with the default limits if none were set.
+        // Ordered batched sends always batch, with the default limits if none were set.
         let mut keyed_batching = self.settings.batching.unwrap_or_default();
         keyed_batching.max_bytes = keyed_batching.max_bytes.min(self.settings.max_message_size);
         let (features, codec) = (self.core.settings.features, self.settings.compression);
@@ -318,8 +306,10 @@ impl ProducerBuilder {
             group,
             settings: self.settings,
             delay_levels: DashMap::new(),
-            strict_order_queues: DashMap::new(),
+            keyed_queues: DashMap::new(),
             dedup_topics: Default::default(),
+            large_batch_limits: DashMap::new(),
+            compression_permits: Arc::new(Semaphore::new(MAX_OFF_THREAD)),
             send_counters: SendCounters::default(),
             transaction_checker: self.checker,
         }))
@@ -333,4 +323,37 @@ impl std::fmt::Debug for ProducerBuilder {
             .field("settings", &self.settings)
             .finish_non_exhaustive()
     }
+}
+
+/// Starts a tracer with a producer of its own. An empty `topic` selects the default trace topic. Tracing ends when the
+/// tracer is dropped.
+pub(crate) fn start_tracer(
+    core: &Arc<Core>,
+    group: &str,
+    kind: TraceKind,
+    topic: &str,
+) -> Result<Arc<Tracer>> {
+    static NEXT_TRACER_ID: AtomicU32 = AtomicU32::new(0);
+    let topic = if topic.is_empty() {
+        name::TRACE_TOPIC.to_owned()
+    } else {
+        topic.to_owned()
+    };
+    name::check_topic(&core.add_namespace(&topic))?;
+    let kind = match kind {
+        TraceKind::Produce => "PRODUCE",
+        TraceKind::Consume => "CONSUME",
+    };
+    let tracer_id = NEXT_TRACER_ID.fetch_add(1, Ordering::Relaxed);
+    let plain_group = core.strip_namespace(group).replace('%', "-");
+    let producer = ProducerBuilder::new(
+        core.clone(),
+        format!("{TRACE_GROUP_PREFIX}{plain_group}-{kind}-{tracer_id}"),
+    )
+    .timeout(trace_sender::SEND_TIMEOUT)
+    .max_message_size(trace_sender::MAX_MESSAGE_BYTES)
+    .build_with_tracer(None)?;
+    let (tracer, records) = Tracer::new(topic.clone(), core.settings.namespace.clone());
+    tokio::spawn(trace_sender::send_records(producer, topic, records));
+    Ok(tracer)
 }

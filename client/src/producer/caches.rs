@@ -1,5 +1,5 @@
-//! A producer's caches: which brokers are hung, which topics deduplicate, and the queue lists for strictly ordered
-//! sends.
+//! A producer's caches: which brokers are hung, which topics deduplicate, how large batches may be, and the queue
+//! lists for keyed sends.
 
 use std::collections::BTreeMap;
 use std::collections::HashMap;
@@ -12,7 +12,7 @@ use parking_lot::RwLock;
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
-use crate::route::Route;
+use crate::routes::route::Route;
 
 /// The brokers that sends avoid after a timeout.
 #[derive(Default)]
@@ -64,13 +64,19 @@ pub(super) struct CachedDedupWindow {
     pub(super) valid_until: Option<Instant>,
 }
 
-/// The queues of a topic for [`strict_order`](super::ProducerBuilder::strict_order). The list includes the queues of
-/// brokers that are down, so that an outage does not move keys to other queues.
+pub(super) struct LargeBatchLimit {
+    /// `None` if the broker takes no large batches.
+    pub(super) bytes: Option<usize>,
+    pub(super) valid_until: Instant,
+}
+
+/// The queues of a topic among which keyed sends choose. They include those of sets that are down, so that an outage
+/// does not move keys to other queues.
 #[derive(Debug)]
-pub(super) struct StrictOrderQueues {
-    /// The route from which the list was built. `None` after a broker has refused a send because of a stale route.
-    pub(super) route: Option<Arc<Route>>,
-    /// The queue count of every broker that has appeared in the topic's route.
-    pub(super) queue_counts: BTreeMap<String, i32>,
+pub(super) struct KeyedQueues {
+    /// The cached route at the time when the list was built.
+    pub(super) route: Arc<Route>,
+    /// By broker set: the number of its queues in `queues`.
+    pub(super) counts: BTreeMap<String, i32>,
     pub(super) queues: Vec<MessageQueue>,
 }

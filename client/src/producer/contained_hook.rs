@@ -1,8 +1,8 @@
 //! Wraps an application's [`SendHook`] so that its panics are caught and logged instead of ending the sending task.
 
-use crate::hooks::{SendHook, Sending, Sent, TransactionEnd};
 use crate::message::Message;
-use crate::panics::catch_panic;
+use crate::observing::hooks::{SendHook, Sending, Sent, TransactionEnd};
+use crate::system::panics::catch_panic;
 
 pub(super) struct PanicSafeHook<H>(pub(super) H);
 

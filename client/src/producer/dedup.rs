@@ -1,6 +1,6 @@
-//! The producer's part of deduplication, for topics with a `dedup.window`. A broker set knows nothing of the messages
-//! of other sets. So once a set may have stored a message, the retries must go to that set. All messages with the same
-//! `DEDUP_ID` must also go to one set, the id's *home*.
+//! The producer's part of deduplication. A broker set knows nothing of the messages of other sets. So once a set may
+//! have stored a deduplicated message, the retries must go to that set. All messages with the same `DEDUP_ID` must also
+//! go to one set, the id's *home*.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,34 +10,22 @@ use futures_util::stream::FuturesUnordered;
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::internal::dedup::{WINDOW_FIELD, home_set};
-use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{Command, perm};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::outgoing::Outgoing;
 use super::shared::ProducerState;
 use crate::error::{Error, Result};
 use crate::message::Message;
-use crate::route::Route;
+use crate::message::outgoing::Outgoing;
+use crate::routes::route::Route;
 
 const CACHE_TTL: Duration = Duration::from_secs(5);
 const MAX_LOOKUP_TIME: Duration = Duration::from_secs(1);
 /// How long a set that has left the route remains the home of an id. The proxy uses the same time.
 const HOME_GRACE_PERIOD: Duration = Duration::from_secs(600);
 
-pub(super) fn may_have_stored(error: &Error) -> bool {
-    match (error.refusal_kind(), error.code()) {
-        // Of the refusal kinds, only `StoreFailed` can occur after the message was written.
-        (Some(kind), _) => kind == RefusalKind::StoreFailed,
-        // `SYSTEM_ERROR` may come from a broker that forwarded the send to its master. `SYSTEM_BUSY` is also used for a
-        // message that was stored without confirmed flush or replication.
-        (None, Some(code)) => [response::SYSTEM_ERROR, response::SYSTEM_BUSY].contains(&code),
-        (None, None) => !error.never_sent(),
-    }
-}
-
 impl ProducerState {
-    /// Whether the topic deduplicates. If no broker answers, returns the cached value, or `None` if nothing is cached.
+    /// Whether the topic has `dedup.window`. If no broker answers, returns the cached value, or else `None`.
     /// Fails if another send is still asking the brokers at `deadline`.
     pub(super) async fn has_dedup_window(
         &self,
@@ -113,19 +101,16 @@ impl ProducerState {
     }
 
     /// A queue in the home set of the message's `DEDUP_ID`. `None` if any queue will do.
-    pub(super) async fn dedup_queue(
+    pub(super) fn dedup_queue(
         &self,
         route: &Route,
         outgoing: &Outgoing,
-        deadline: Instant,
     ) -> Result<Option<MessageQueue>> {
         let topic = &outgoing.topic;
         let Some(id) = &outgoing.dedup_id else {
             return Ok(None);
         };
-        if !self.may_reach_several_sets(topic)
-            || Box::pin(self.has_dedup_window(topic, deadline)).await? != Some(true)
-        {
+        if !self.may_reach_several_sets(topic) {
             return Ok(None);
         }
         // The candidates are the writable sets, and those that are temporarily down. An outage must not move an id to

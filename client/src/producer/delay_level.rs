@@ -7,9 +7,9 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::delay_level::DelayLevels;
 
-use super::outgoing::Outgoing;
 use super::shared::ProducerState;
 use crate::error::{Error, Result};
+use crate::message::outgoing::Outgoing;
 
 /// The highest level of a broker whose `messageDelayLevel` is not set.
 pub(super) const DEFAULT_MAX_LEVEL: i32 = 18;

@@ -20,17 +20,18 @@ use minimq_remoting::{CallError, PendingCall};
 use tokio::sync::{SemaphorePermit, TryAcquireError};
 use tokio::time::Instant;
 
+use super::answer::read_answer;
 use super::delay_level;
 use super::destinations::{Destination, Destinations};
-use super::outgoing::{Outgoing, SendTarget};
 use super::quota::is_over_quota;
-use super::receipt::{SendReceipt, SendStatus};
 use super::send::SendAttempts;
 use super::shared::ProducerState;
 use super::unique_key::UniqueKey;
-use crate::clock::now_ms;
 use crate::error::{Error, Result};
 use crate::message::Message;
+use crate::message::outgoing::{Outgoing, SendTarget};
+use crate::receipt::SendReceipt;
+use crate::system::clock::now_ms;
 
 thread_local! {
     /// Buffer for the properties text of a message, before it is copied into a request or batch.
@@ -256,14 +257,7 @@ fn retry_on_slow_path<'p>(
     let key = key.as_str().to_owned();
     State::Slow(Box::pin(async move {
         let _permit = permit;
-        // `addr` is used only in an error text.
-        let addr = match &result {
-            Err(Error::Refused { addr, .. }) => addr.clone(),
-            _ => String::new(),
-        };
-        let may_resend_unconfirmed = true;
-        // Count the first attempt towards the retry limit.
-        let result = shared.evaluate_attempt(&addr, result, &mut attempts, may_resend_unconfirmed);
+        let result = result.inspect_err(|error| attempts.count_failure(error));
         let outgoing = Outgoing::with_key(shared, message, key)?;
         shared
             .retry_until_done(&outgoing, SendTarget::Any, attempts, result)
@@ -286,7 +280,7 @@ impl<'p> Attempt<'p> {
                     .core
                     .refresh_route_if_forwarded(&answer, &destination.queue.topic);
                 let settings = &shared.core.settings;
-                SendReceipt::from_answer(
+                read_answer(
                     settings,
                     &destination.addr,
                     &answer,
@@ -296,10 +290,7 @@ impl<'p> Attempt<'p> {
             }
             Err(error) => Err(error.into()),
         };
-        let is_sufficient = |receipt: &SendReceipt| {
-            receipt.status == SendStatus::Stored || !shared.settings.retry_if_unconfirmed
-        };
-        if result.as_ref().is_ok_and(is_sufficient) {
+        if result.is_ok() {
             return ControlFlow::Break(result);
         }
         if result.as_ref().is_err_and(is_over_quota) {

@@ -8,27 +8,32 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use minimq_protocol::Command;
 use minimq_protocol::body::MessageQueue;
-use tokio::time::Instant;
+use minimq_protocol::properties::name::SHARDING_KEY;
 
 use super::batcher::BatchedSend;
+use super::copies::{self, MessageCopy};
 use super::fast_path::FastSend;
-use super::outgoing::{Outgoing, SendTarget};
-use super::receipt::{SendReceipt, SendStatus};
 use super::shared::ProducerState;
 use super::transaction::Transaction;
-use super::transaction_state::TransactionState;
-use super::{batcher, keyed, keyed_batcher, request_reply, transaction};
-use crate::core::ProducerMember;
+use super::{batcher, keyed_batcher, request_reply, transaction};
+use crate::connection::core::ProducerMember;
 use crate::error::{Error, Result};
 use crate::message::Message;
-use crate::stats::ProducerFigures;
+use crate::message::delivery::Delivery;
+use crate::message::outgoing::{OrderKey, Outgoing, SendTarget};
+use crate::message::transaction_state::TransactionState;
+use crate::observing::stats::ProducerFigures;
+use crate::receipt::SendReceipt;
 
 /// Sends messages. Cheap to clone. When the last clone is dropped, the producer leaves its group. A send waits while
 /// too many others are in flight, or while a broker's quota is exceeded. It fails after the timeout set in the builder.
 ///
-/// A message may be stored even if its send has failed, unless [`Error::never_sent`] is true. If the producer repeats
-/// an attempt, the message may be stored twice, with the same unique id. A topic with the attribute `dedup.window`
-/// prevents that: see [`Message::dedup_id`].
+/// `Ok` means that a broker has stored the message, and has flushed and replicated it as its settings require. Anything
+/// less is an error, and [`Error::may_be_stored`] says whether consumers may get the message all the same. Only
+/// [`send_oneway`](Self::send_oneway) asks for no confirmation.
+///
+/// If the producer repeats an attempt, the message may be stored twice, with the same unique id. A
+/// [`Message::dedup_id`] prevents that, and so does the topic's attribute `dedup.window`.
 ///
 /// # Cancel safety
 ///
@@ -92,11 +97,13 @@ impl Producer {
 
     /// Sends a message to this queue only.
     pub async fn send_to(&self, queue: &MessageQueue, message: Message) -> Result<SendReceipt> {
-        let (id, born_ms) = (None, None);
-        self.shared()
-            .send_counters
-            .track(1, self.send_copy(Some(queue), message, id, born_ms))
-            .await
+        let shared = self.shared();
+        let sending = async {
+            let outgoing = Outgoing::single(shared, message)?;
+            let queue = shared.resolve_queue(queue, &outgoing)?;
+            shared.send(&outgoing, SendTarget::Queue(&queue)).await
+        };
+        shared.send_counters.track(1, sending).await
     }
 
     /// Cancels a timed message, by the [handle](SendReceipt::recall_handle) in its receipt. `Ok` means that the message
@@ -110,58 +117,58 @@ impl Producer {
         recalled.await.map(drop)
     }
 
-    /// Sends a message with an optional fixed queue, id and creation time. Imports use it to copy exported messages.
+    /// Sends the first of `copies`, and in the same batch as many of the next ones as `queue` takes. Returns a result
+    /// for each of these, so the caller goes on with the rest.
     #[doc(hidden)]
-    pub async fn send_copy(
+    pub async fn send_copies(
         &self,
         queue: Option<&MessageQueue>,
-        message: Message,
-        id: Option<&str>,
-        born_ms: Option<i64>,
-    ) -> Result<SendReceipt> {
-        // Commas are excluded because they separate the ids of a batch.
-        let is_allowed_in_id = |byte: u8| byte.is_ascii_graphic() && byte != b',';
-        let mut outgoing = match id {
-            Some(id) if id.is_empty() || !id.bytes().all(is_allowed_in_id) => {
-                return Err(Error::invalid(
-                    "id",
-                    format!("{id:?} is no id of a message"),
-                ));
-            }
-            Some(id) => Outgoing::with_key(self.shared(), message, id.to_owned())?,
-            None => Outgoing::single(self.shared(), message)?,
+        copies: &[MessageCopy],
+    ) -> Vec<Result<SendReceipt>> {
+        let Some((first, rest)) = copies.split_first() else {
+            return Vec::new();
         };
-        outgoing.born_ms = born_ms;
-        let Some(queue) = queue else {
-            return self.shared().send(&outgoing, SendTarget::Any).await;
-        };
-        let topic = self.shared().core.add_namespace(&queue.topic);
-        if topic != outgoing.topic {
-            return Err(Error::invalid(
-                "queue",
-                format!("{queue} is not a queue of topic {}", outgoing.topic),
-            ));
-        }
-        let queue = MessageQueue::new(topic, &*queue.broker_name, queue.queue_id);
-        self.shared()
-            .send(&outgoing, SendTarget::Queue(&queue))
-            .await
+        let sent = copies::send(self.shared(), queue, first, rest).await;
+        sent.unwrap_or_else(|error| vec![Err(error)])
+    }
+
+    /// Whether the brokers say that no quota limits the rate of this client's sends to the topic.
+    #[doc(hidden)]
+    pub async fn takes_bursts(&self, topic: &str) -> bool {
+        let shared = self.shared();
+        shared.takes_bursts(&shared.core.add_namespace(topic)).await
     }
 
     /// Sends a message in a message group. Ordered consumers in receive mode get one message of each message group at a
-    /// time, and a failing message holds up only its own group. The queue is chosen as by
-    /// [`send_keyed`](Self::send_keyed), with `group` as the key. `group` is unrelated to the producer group.
+    /// time, and a failing message holds up only its own group. `group` is unrelated to the producer group.
+    ///
+    /// A message group has one queue, which is the same for the gRPC SDKs, HTTP and `mqadmin`. While that queue's broker
+    /// set is down, the send waits until its [`timeout`](crate::ProducerBuilder::timeout), and then fails.
     pub async fn send_in_group(&self, group: &str, message: Message) -> Result<SendReceipt> {
-        let name = minimq_protocol::properties::name::SHARDING_KEY;
-        self.send_keyed(group, message.property(name, group)).await
+        let message = message.property(SHARDING_KEY, group);
+        self.send_by_key(OrderKey::MessageGroup(group), message)
+            .await
     }
 
-    /// Sends a message to a queue that depends only on `key`, so that messages with the same key keep their order.
-    /// While a broker is down, keys move to other queues and lose their order, unless the producer has
-    /// [`strict_order`](crate::ProducerBuilder::strict_order).
+    /// The queue of the message's message group. `None` if it has no group.
+    #[doc(hidden)]
+    pub async fn queue_of_message_group(&self, message: &Message) -> Result<Option<MessageQueue>> {
+        let Some(group) = message.message_group() else {
+            return Ok(None);
+        };
+        let shared = self.shared();
+        let topic = shared.core.add_namespace(&message.topic);
+        let queue = shared.queue_of_key(&topic, OrderKey::MessageGroup(group));
+        queue.await.map(Some)
+    }
+
+    /// Sends a message to the queue that the classic Java client's `SelectMessageQueueByHash` chooses for `key`, so that
+    /// messages with the same key keep their order. While that queue's broker set is down, the send waits until its
+    /// [`timeout`](crate::ProducerBuilder::timeout), and then fails.
     ///
-    /// Prefer [`send_in_group`](Self::send_in_group). `send_keyed` does not store the key in the message, so an ordered
-    /// consumer in receive mode handles the whole queue one message at a time, instead of different keys in parallel.
+    /// Prefer [`send_in_group`](Self::send_in_group), which chooses another queue. `send_keyed` does not store the key in
+    /// the message, so an ordered consumer in receive mode handles the whole queue one message at a time, instead of
+    /// different keys in parallel.
     ///
     /// ```no_run
     /// # use minimq_client::*;
@@ -173,26 +180,15 @@ impl Producer {
     /// # }
     /// ```
     pub async fn send_keyed(&self, key: &str, message: Message) -> Result<SendReceipt> {
-        let shared = self.shared();
-        if !shared.settings.strict_order {
-            return self
-                .send_selected(message, |queues| keyed::index_of(key, queues.len()))
-                .await;
-        }
+        self.send_by_key(OrderKey::Classic(key), message).await
+    }
+
+    async fn send_by_key(&self, key: OrderKey<'_>, message: Message) -> Result<SendReceipt> {
         let sending = async {
-            let outgoing = Outgoing::single(shared, message)?;
-            let deadline = Instant::now() + shared.settings.timeout;
-            let lookup = shared.queue_of_key(&outgoing.topic, key);
-            let queue = shared
-                .core
-                .with_lookup_deadline(&outgoing.topic, deadline, lookup)
-                .await?;
-            let remaining = deadline.saturating_duration_since(Instant::now());
-            shared
-                .send_within(&outgoing, SendTarget::Queue(&queue), remaining)
-                .await
+            let outgoing = Outgoing::single(self.shared(), message)?;
+            self.shared().send(&outgoing, SendTarget::Keyed(key)).await
         };
-        shared.send_counters.track(1, sending).await
+        self.shared().send_counters.track(1, sending).await
     }
 
     /// Sends a message to the queue whose index `select` returns. If `select` panics, the send fails with
@@ -210,11 +206,12 @@ impl Producer {
         self.shared().send_counters.track(1, sending).await
     }
 
-    /// Sends a message without waiting for an answer, so a loss goes unnoticed.
+    /// Sends a message without waiting for an answer, so a loss goes unnoticed. `Ok` means only that a connection has
+    /// accepted the message.
     pub async fn send_oneway(&self, message: Message) -> Result<()> {
         let sending = async {
             let outgoing = Outgoing::single(self.shared(), message)?;
-            self.shared().send_oneway(&outgoing).await
+            self.shared().send_oneway(outgoing).await
         };
         self.shared().send_counters.track(1, sending).await
     }
@@ -243,7 +240,7 @@ impl Producer {
     /// is dropped after the message has joined a batch, the message is still sent.
     ///
     /// Messages do not keep their order: each batch may go to another queue, and sends may overtake each other while
-    /// the producer's buffer is full. For order, see [`send_keyed_batched`](Self::send_keyed_batched).
+    /// the producer's buffer is full. For order, see [`send_in_group_batched`](Self::send_in_group_batched).
     ///
     /// ```no_run
     /// # use minimq_client::*;
@@ -263,16 +260,45 @@ impl Producer {
             .track_unpin(1, BatchedSend::new(self.shared(), message))
     }
 
-    /// As [`send_keyed`](Self::send_keyed), but in a batch with other messages for the same queue; see
-    /// [`batching`](crate::ProducerBuilder::batching). Start many sends at a time. Messages with the same key are
-    /// stored in the order in which their futures are first polled. If a send fails, the later sends with its key that
-    /// are still waiting fail with [`Error::EarlierFailed`].
-    pub async fn send_keyed_batched(&self, key: &str, message: Message) -> Result<SendReceipt> {
-        let shared = self.shared();
-        shared
-            .send_counters
-            .track(1, keyed_batcher::send(shared, key, message))
+    /// As [`send_in_group`](Self::send_in_group), but in a batch with other messages for the same queue; see
+    /// [`Batching`](crate::Batching). Start many sends at a time. The messages of a group are stored in the order in
+    /// which their futures are first polled. If a send fails, the later sends of its group fail with
+    /// [`Error::EarlierFailed`], until this method sends the same body again or you call
+    /// [`resume_key`](Self::resume_key).
+    pub async fn send_in_group_batched(
+        &self,
+        group: &str,
+        message: Message,
+    ) -> Result<SendReceipt> {
+        let message = message.property(SHARDING_KEY, group);
+        self.send_batched_by_key(OrderKey::MessageGroup(group), message)
             .await
+    }
+
+    /// As [`send_in_group_batched`](Self::send_in_group_batched), but to the queue that
+    /// [`send_keyed`](Self::send_keyed) chooses for `key`.
+    pub async fn send_keyed_batched(&self, key: &str, message: Message) -> Result<SendReceipt> {
+        self.send_batched_by_key(OrderKey::Classic(key), message)
+            .await
+    }
+
+    /// Gives up the failed message at which [`send_in_group_batched`](Self::send_in_group_batched) or
+    /// [`send_keyed_batched`](Self::send_keyed_batched) has stopped for this message group or key, so that later ones
+    /// are sent. Until then, the producer remembers the key.
+    pub fn resume_key(&self, topic: &str, key: &str) {
+        let shared = self.shared();
+        let topic = shared.core.add_namespace(topic);
+        shared.pending_queues.stopped_keys.resume(&topic, key);
+    }
+
+    async fn send_batched_by_key(
+        &self,
+        key: OrderKey<'_>,
+        message: Message,
+    ) -> Result<SendReceipt> {
+        let shared = self.shared();
+        let sending = keyed_batcher::send(shared, key, message);
+        shared.send_counters.track(1, sending).await
     }
 
     /// The producer's send counters since its start.
@@ -306,16 +332,14 @@ impl Producer {
             .await
     }
 
-    /// Sends a message, runs `local`, and commits or rolls back according to the state that `local` returns. If that
-    /// decision is lost or is [`TransactionState::Unknown`], the broker asks the checker later.
+    /// Sends a half message, runs `local`, and commits or rolls back according to the state that `local` returns. That
+    /// state is returned once the broker has confirmed it. [`TransactionState::Unknown`] leaves the decision to the
+    /// checker.
     ///
-    /// | result | `local` | the message |
-    /// |---|---|---|
-    /// | `Ok`, and the receipt's status is [`SendStatus::Stored`] | has run, and chose the returned state | is committed or rolled back, by that state or later by the checker |
-    /// | `Ok` with another status; the state is `Rollback` | has not run, because the broker could still lose the message | is rolled back |
-    /// | `Err` | has not run | may be stored and passed to the checker, unless [`Error::never_sent`] |
-    ///
-    /// So check the state: `Ok` alone does not mean that the work is done.
+    /// # Errors
+    /// If the half message is not confirmed, the call fails as a send does, and `local` does not run. After `local`, it
+    /// fails as [`Transaction::commit`] or [`Transaction::rollback`] does. Those errors are not
+    /// [retryable](Error::is_retryable), so repeating the call after a retryable error never runs `local` twice.
     pub async fn send_in_transaction<F, Fut>(
         &self,
         message: Message,
@@ -327,15 +351,8 @@ impl Producer {
     {
         let transaction = self.begin(message).await?;
         let receipt = transaction.receipt().clone();
-        let state = match receipt.status {
-            SendStatus::Stored => local(receipt.clone()).await,
-            _ => TransactionState::Rollback,
-        };
-        // Only log a failure to send the decision: the broker will ask the checker, and an error would make the caller
-        // repeat work that is done.
-        if let Err(error) = transaction.end(state).await {
-            tracing::warn!(group = self.group(), id = receipt.id, ?state, "{error}");
-        }
+        let state = local(receipt.clone()).await;
+        transaction.end(state).await?;
         Ok((receipt, state))
     }
 
@@ -350,7 +367,7 @@ impl Producer {
     /// # Ok(())
     /// # }
     /// ```
-    pub async fn request(&self, message: Message, timeout: Duration) -> Result<crate::Delivery> {
+    pub async fn request(&self, message: Message, timeout: Duration) -> Result<Delivery> {
         self.shared()
             .send_counters
             .track(1, request_reply::request(self.shared(), message, timeout))
@@ -358,11 +375,7 @@ impl Producer {
     }
 
     /// Replies to a message that was sent with [`request`](Self::request).
-    pub async fn reply(
-        &self,
-        to: &crate::Delivery,
-        body: impl Into<bytes::Bytes>,
-    ) -> Result<SendReceipt> {
+    pub async fn reply(&self, to: &Delivery, body: impl Into<bytes::Bytes>) -> Result<SendReceipt> {
         self.shared()
             .send_counters
             .track(1, request_reply::reply(self.shared(), to, body.into()))
@@ -390,6 +403,10 @@ impl Producer {
                 .core
                 .route_to_send(&topic, shared.settings.new_topic_queues)
                 .await?;
+            // Warming up must not create a topic, as a keyed send would.
+            if !shared.core.is_provisional(&topic) {
+                shared.keyed_queues(&topic).await?;
+            }
             shared.topics.insert(topic, ());
             for (_, addr) in route.each_broker() {
                 shared.core.remoting.connect(addr).await?;

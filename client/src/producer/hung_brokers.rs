@@ -13,7 +13,7 @@ use minimq_remoting::CallError;
 
 use super::caches::HungBrokers;
 use super::shared::ProducerState;
-use crate::core::Core;
+use crate::connection::core::Core;
 use crate::error::{Error, Result};
 
 /// The longest wait for one broker if another is available, whatever the send's timeout.

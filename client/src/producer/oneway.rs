@@ -3,14 +3,15 @@
 use minimq_protocol::body::MessageQueue;
 use tokio::time::Instant;
 
-use super::outgoing::{Outgoing, SendTarget};
 use super::send::INITIAL_BACKOFF;
 use super::shared::ProducerState;
 use crate::error::{Error, Result};
+use crate::message::outgoing::{Outgoing, SendTarget};
 
 impl ProducerState {
     /// Once a connection has accepted the message, no other broker is tried.
-    pub(super) async fn send_oneway(&self, outgoing: &Outgoing) -> Result<()> {
+    pub(super) async fn send_oneway(&self, outgoing: Outgoing) -> Result<()> {
+        let outgoing = &self.compress(outgoing);
         let timeout = self.settings.timeout;
         let deadline = Instant::now() + timeout;
         let remaining = || deadline.saturating_duration_since(Instant::now());
@@ -20,7 +21,7 @@ impl ProducerState {
         tokio::task::coop::consume_budget().await;
         let route = self.route_with_deadline(&outgoing.topic, deadline).await?;
         // A message with a deduplication id may be bound to one broker, and then cannot fail over.
-        let dedup_queue = self.dedup_queue(&route, outgoing, deadline).await?;
+        let dedup_queue = self.dedup_queue(&route, outgoing)?;
         let target = dedup_queue
             .as_ref()
             .map_or(SendTarget::Any, SendTarget::Queue);

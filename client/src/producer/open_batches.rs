@@ -10,10 +10,10 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use super::batching::Batching;
-use super::receipt::SendReceipt;
 use super::unique_key::UniqueKey;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::message::Message;
+use crate::receipt::SendReceipt;
 
 pub(super) const MAX_POOLED_BUFFERS: usize = 64;
 
@@ -39,10 +39,9 @@ pub(super) struct OpenBatches {
 pub(super) struct TopicBatches {
     /// Includes the client's namespace.
     pub(super) name: String,
-    /// The open batches, indexed by `Message::waits_for_store` (0 for false, 1 for true).
-    pub(super) batches: [Option<Batch>; 2],
-    /// The number of messages in the previous batch, indexed like `batches`. It sizes the next batch's allocations.
-    pub(super) last_counts: [usize; 2],
+    pub(super) open: Option<Batch>,
+    /// The number of messages in the previous batch. It sizes the next batch's allocations.
+    pub(super) last_count: usize,
 }
 
 pub(super) struct Batch {
@@ -61,76 +60,80 @@ pub(super) struct Batch {
 /// Any closed batch, full or not.
 pub(super) struct FullBatch {
     pub(super) topic: String,
-    pub(super) waits_for_store: bool,
     pub(super) batch: Batch,
 }
 
 pub(super) struct BatchOutcome {
-    pub(super) result: OnceLock<Result<BatchReceipt>>,
+    pub(super) result: OnceLock<BatchResult>,
     /// Indexed by the message's position in the batch.
     pub(super) wakers: Mutex<Vec<Option<Waker>>>,
 }
 
-/// The receipt of a whole batch, from which each message's own receipt is derived. Its ids are comma-separated lists,
-/// with one part for each message.
-pub(super) struct BatchReceipt {
-    combined: SendReceipt,
-    /// The end position of each id in `combined.id`. Empty for a single message.
+/// The result of a whole batch, from which each message's own result is derived. The ids in its receipt are
+/// comma-separated lists, with one part for each message.
+pub(super) struct BatchResult {
+    combined: Result<SendReceipt>,
+    /// The end position of each part of the receipt's `id`. Empty for a single message.
     id_ends: Vec<usize>,
-    /// The same for `combined.offset_id`.
+    /// The same for its `offset_id`.
     offset_id_ends: Vec<usize>,
-    /// The same for the placements, which give each message's queue and offset. The broker reports them only if it has
-    /// found a duplicate, since the offsets are then not consecutive.
-    placement_ends: Vec<usize>,
 }
 
-impl BatchReceipt {
-    pub(super) fn new(combined: SendReceipt, count: usize) -> Self {
-        let part_ends = |joined: &str| {
-            let mut ends: Vec<_> = joined
-                .match_indices(',')
-                .map(|(position, _)| position)
-                .collect();
-            ends.push(joined.len());
-            ends
+impl BatchResult {
+    pub(super) fn new(combined: Result<SendReceipt>, count: usize) -> Self {
+        let receipt = match &combined {
+            Ok(receipt) => Some(receipt),
+            Err(Error::Unconfirmed { receipt, .. }) => Some(&**receipt),
+            Err(_) => None,
         };
-        match count {
-            1 => Self {
-                combined,
-                id_ends: Vec::new(),
-                offset_id_ends: Vec::new(),
-                placement_ends: Vec::new(),
-            },
-            _ => Self {
-                id_ends: part_ends(&combined.id),
-                offset_id_ends: part_ends(&combined.offset_id),
-                placement_ends: combined.placements().map(part_ends).unwrap_or_default(),
-                combined,
-            },
+        let (id_ends, offset_id_ends) = receipt
+            .filter(|_| count > 1)
+            .map(|receipt| (part_ends(&receipt.id), part_ends(&receipt.offset_id)))
+            .unwrap_or_default();
+        Self {
+            combined,
+            id_ends,
+            offset_id_ends,
         }
     }
 
-    pub(super) fn receipt(&self, index: usize) -> SendReceipt {
-        if self.id_ends.is_empty() {
-            return self.combined.clone();
+    pub(super) fn of_message(&self, index: usize) -> Result<SendReceipt> {
+        match &self.combined {
+            Ok(combined) => Ok(self.receipt(combined, index)),
+            Err(Error::Unconfirmed { reason, receipt }) => Err(Error::Unconfirmed {
+                reason: *reason,
+                receipt: Box::new(self.receipt(receipt, index)),
+            }),
+            Err(error) => Err(error.clone()),
         }
-        let placements = self.combined.placements();
+    }
+
+    fn receipt(&self, combined: &SendReceipt, index: usize) -> SendReceipt {
+        if self.id_ends.is_empty() {
+            return combined.clone();
+        }
         let mut receipt = SendReceipt {
-            status: self.combined.status,
-            id: nth_part(&self.combined.id, &self.id_ends, index).to_owned(),
-            offset_id: nth_part(&self.combined.offset_id, &self.offset_id_ends, index).to_owned(),
-            queue: self.combined.queue.clone(),
-            queue_offset: self
-                .combined
+            id: nth_part(&combined.id, &self.id_ends, index).to_owned(),
+            offset_id: nth_part(&combined.offset_id, &self.offset_id_ends, index).to_owned(),
+            queue: combined.queue.clone(),
+            queue_offset: combined
                 .queue_offset
                 .saturating_add(i64::try_from(index).unwrap_or(i64::MAX)),
-            transaction_id: self.combined.broker_transaction_id().map(str::to_owned),
+            // A batch has neither half messages nor timed ones.
+            transaction_id: None,
+            recall_handle: None,
+            placements: Vec::new(),
         };
-        if let Some(placements) = placements {
-            receipt.apply_placements(nth_part(placements, &self.placement_ends, index));
+        if let Some(placement) = combined.placements.get(index) {
+            receipt.set_placements(&[*placement]);
         }
         receipt
     }
+}
+
+fn part_ends(joined: &str) -> Vec<usize> {
+    let commas = joined.match_indices(',').map(|(position, _)| position);
+    commas.chain([joined.len()]).collect()
 }
 
 /// The part at `index` of a comma-separated list whose parts end at `ends`. Empty if there are fewer parts.

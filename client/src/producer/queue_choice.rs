@@ -12,7 +12,7 @@ use minimq_protocol::body::MessageQueue;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::random;
+use crate::system::random;
 
 /// How long a slow broker is avoided. Each pair is `(latency, time to avoid)` in ms. The first pair whose latency the
 /// broker has reached applies.

@@ -10,14 +10,15 @@ use minimq_protocol::properties::name as property;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::outgoing::{Outgoing, SendTarget};
-use super::receipt::SendReceipt;
 use super::shared::ProducerState;
-use crate::Delivery;
-use crate::core::Core;
+use crate::connection::core::Core;
 use crate::error::{Error, Result};
 use crate::message::Message;
-use crate::{random, time_limits};
+use crate::message::delivery::Delivery;
+use crate::message::outgoing::{Outgoing, SendTarget};
+use crate::receipt::SendReceipt;
+use crate::settings::time_limits;
+use crate::system::random;
 
 struct PendingReplyGuard<'a> {
     core: &'a Core,

@@ -1,44 +1,44 @@
-//! The slow path of a send: encodes a message, chooses a queue, and retries or fails over until the message is stored
-//! or the deadline passes.
+//! The slow path of a send: encodes a message, chooses a queue, and retries or fails over until the message is
+//! confirmed or the deadline passes.
 //!
 //! A send takes an in-flight permit, makes a first `attempt`, and passes the result to `retry_until_done`. Its
 //! `SendTarget` decides where a retry goes:
 //!
 //! - `Any`: the producer chooses the queue, and prefers another broker.
 //! - `Selected`: a function chooses the queue, anew for each attempt.
+//! - `Keyed`: the key chooses the queue, which changes only if the topic is resized.
 //! - `Queue`: the queue is fixed. An attempt that may have stored the message is not repeated, unless the send is
 //!   pinned (see below).
 //!
-//! A topic with `dedup.window` drops a repeated message, but only at the broker set that has the first copy. So after
-//! an attempt that may have stored the message, a send to such a topic is *pinned*: all retries go to that attempt's
+//! Only the broker set that has the first copy drops a repeated message. So after an attempt that may have stored the
+//! message, a send with a `DEDUP_ID` or to a topic with `dedup.window` is *pinned*: all retries go to that attempt's
 //! queue.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::body::MessageQueue;
-use minimq_protocol::code::{request, response};
+use minimq_protocol::code::request;
 use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2};
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::internal::{BORN_TIMES_FIELD, MASTER_ID};
 use minimq_protocol::properties::name as property;
-use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{Command, ExtFields, name, sys_flag};
 use minimq_remoting::CallError;
 use tokio::sync::{AcquireError, SemaphorePermit};
 use tokio::time::Instant;
 
-use super::dedup::may_have_stored;
+use super::answer::read_answer;
 use super::hung_brokers::failover_time;
-use super::outgoing::{Outgoing, SendTarget};
 use super::quota::is_over_quota;
-use super::receipt::{SendReceipt, SendStatus};
 use super::shared::ProducerState;
-use crate::clock::now_ms;
 use crate::error::{Error, Result};
-use crate::hooks::{Sending, Sent};
 use crate::message::Message;
-use crate::panics;
-use crate::route::Route;
+use crate::message::outgoing::{Outgoing, SendTarget};
+use crate::observing::hooks::{Sending, Sent};
+use crate::receipt::SendReceipt;
+use crate::routes::route::Route;
+use crate::system::clock::now_ms;
+use crate::system::panics;
 
 pub(super) const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_BACKOFF: Duration = Duration::from_millis(150);
@@ -70,20 +70,6 @@ impl Outgoing {
         if message.reserved_property(property::TRAN_MSG) == Some("true") {
             sys_flag |= sys_flag::message::TRANSACTION_PREPARED;
         }
-        let mut body = message.body.clone();
-        if body.len() >= settings.compression_threshold {
-            match settings
-                .compression
-                .compress(&body, settings.compression_level)
-            {
-                Ok(compressed) if compressed.len() < body.len() => {
-                    body = compressed.into();
-                    sys_flag |= sys_flag::message::COMPRESSED | settings.compression.sys_flag();
-                }
-                Ok(_) => {}
-                Err(error) => tracing::warn!(%error, "the body is sent uncompressed"),
-            }
-        }
         let is_reply = message.reserved_property(property::MSG_TYPE) == Some("reply");
         Ok(Self {
             code: if is_reply {
@@ -94,7 +80,8 @@ impl Outgoing {
             sys_flag,
             flag: message.flag,
             properties,
-            body,
+            body: message.body.clone(),
+            awaits_compression: message.body.len() >= settings.compression_threshold,
             unique_keys: unique_key,
             dedup_id: message.get_dedup_id().map(str::to_owned),
             delay_level: message.delay_level,
@@ -126,7 +113,11 @@ impl Outgoing {
             batch: self.is_batch,
             bname: Some(&queue.broker_name),
         });
-        Command::request_with(self.code, &header).with_body(self.body.clone())
+        let request = Command::request_with(self.code, &header).with_body(self.body.clone());
+        match &self.born_times {
+            Some(times) => request.with_ext(BORN_TIMES_FIELD, times),
+            None => request,
+        }
     }
 }
 
@@ -180,10 +171,41 @@ impl ProducerState {
         started: Instant,
         timeout: Duration,
     ) -> Result<SendReceipt> {
+        let compressed;
+        let outgoing = if outgoing.awaits_compression {
+            compressed = Box::new(match target {
+                SendTarget::Any => Box::pin(self.compress_off_thread(outgoing.clone())).await,
+                // While this send waited for another thread, a later one to its queue could overtake it.
+                _ => self.compress(outgoing.clone()),
+            });
+            &compressed
+        } else {
+            outgoing
+        };
         let mut attempts = SendAttempts::new(started, timeout);
         let first = self.attempt(outgoing, &target, &mut attempts).await;
         self.retry_until_done(outgoing, target, attempts, first)
             .await
+    }
+
+    /// Adds the client's namespace to a queue that the application has chosen for `outgoing`.
+    pub(super) fn resolve_queue(
+        &self,
+        queue: &MessageQueue,
+        outgoing: &Outgoing,
+    ) -> Result<MessageQueue> {
+        let topic = self.core.add_namespace(&queue.topic);
+        if topic != outgoing.topic {
+            return Err(Error::invalid(
+                "queue",
+                format!("{queue} is not a queue of topic {}", outgoing.topic),
+            ));
+        }
+        Ok(MessageQueue::new(
+            topic,
+            &*queue.broker_name,
+            queue.queue_id,
+        ))
     }
 
     pub(super) fn add_producer_properties(&self, message: &mut Message) {
@@ -226,19 +248,22 @@ impl ProducerState {
         mut attempts: SendAttempts,
         mut result: Result<SendReceipt>,
     ) -> Result<SendReceipt> {
-        // The latest error of an earlier attempt that may have reached a broker.
-        let mut maybe_stored_error = None;
+        // Of the earlier attempts that may have reached a broker.
+        let mut earlier_error = None;
+        let mut never_sent_error = None;
         loop {
-            let error = match result {
-                Ok(receipt) => return Ok(receipt),
-                Err(error) => error,
+            let error = match (result, never_sent_error.take()) {
+                (Ok(receipt), _) => return Ok(receipt),
+                // The send has waited for a set that is down, and its deadline has cut the last lookup short.
+                (Err(Error::NameServers { .. }), Some(cause @ Error::BrokerNotFound { .. }))
+                    if attempts.remaining() <= MIN_REMAINING_TIME =>
+                {
+                    cause
+                }
+                (Err(error), _) => error,
             };
-            if error.refusal_kind() == Some(RefusalKind::StaleRoute) {
-                self.invalidate_queues(&outgoing.topic);
-            }
             attempts.has_timed_out |= matches!(error, Error::Call(CallError::Timeout { .. }));
-            Box::pin(self.pin_if_maybe_stored(&outgoing.topic, &error, &target, &mut attempts))
-                .await;
+            Box::pin(self.pin_if_maybe_stored(outgoing, &error, &target, &mut attempts)).await;
             let may_retry = self.may_retry(&error, &target, &attempts);
             let backoff = match error {
                 // If the first attempt could not connect, another broker can be tried at once. Such an attempt does
@@ -249,15 +274,13 @@ impl ProducerState {
                 _ => attempts.backoff,
             };
             if !may_retry || Instant::now() + backoff >= attempts.deadline {
-                // If the last error implies that nothing was stored, prefer `maybe_stored_error`. Otherwise the caller
-                // would assume that resending creates no duplicate.
-                let error = maybe_stored_error
-                    .filter(|_| error.never_sent() || is_over_quota(&error))
-                    .unwrap_or(error);
+                let error = error_to_report(earlier_error, error);
                 return Err(attempts.into_error(&outgoing.topic, error));
             }
-            if !error.never_sent() {
-                maybe_stored_error = Some(error);
+            if error.never_sent() {
+                never_sent_error = Some(error);
+            } else {
+                earlier_error = Some(error_to_report(earlier_error, error));
             }
             // The first retry starts at once if `backoff` is zero. Every other retry waits at least `INITIAL_BACKOFF`.
             if attempts.total_attempts > 1 || !backoff.is_zero() {
@@ -293,12 +316,13 @@ impl ProducerState {
 
     async fn pin_if_maybe_stored(
         &self,
-        topic: &str,
+        outgoing: &Outgoing,
         error: &Error,
         target: &SendTarget<'_>,
         attempts: &mut SendAttempts,
     ) {
-        if attempts.maybe_stored_in.is_none() && may_have_stored(error) {
+        let topic = &outgoing.topic;
+        if attempts.maybe_stored_in.is_none() && error.may_be_stored() {
             let broker = attempts.brokers.last();
             attempts.maybe_stored_in =
                 broker.map(|broker| MessageQueue::new(topic, &**broker, attempts.queue_id));
@@ -312,6 +336,11 @@ impl ProducerState {
         // another broker set, which could not recognise the duplicate. Skip the lookup if neither applies.
         if may_pin && (matches!(target, SendTarget::Queue(_)) || self.may_reach_several_sets(topic))
         {
+            // An id does not make the retry of a fixed-queue send safe: it may be inherited, or be one of a batch.
+            if outgoing.dedup_id.is_some() && !matches!(target, SendTarget::Queue(_)) {
+                attempts.pinned_to_queue = true;
+                return;
+            }
             // If it is unknown whether the topic deduplicates, pin only if an attempt has timed out. That attempt's
             // broker may just be slow, so trying another would risk a duplicate and gain little.
             let pin_if_unknown = attempts.has_timed_out && matches!(target, SendTarget::Any);
@@ -329,7 +358,7 @@ impl ProducerState {
         let retry_may_duplicate =
             matches!(target, SendTarget::Queue(_)) && !attempts.pinned_to_queue;
         match error {
-            error if is_master_change(error) => true,
+            error if error.is_master_change() => true,
             // The attempt has already waited for the quota for as long as the deadline allows.
             error if is_over_quota(error) => false,
             Error::TopicNotFound { .. } => false,
@@ -337,10 +366,12 @@ impl ProducerState {
             Error::Call(_) => {
                 !retry_may_duplicate && attempts.counted_attempts <= self.settings.retries
             }
-            Error::Refused { code, .. } => {
+            Error::Refused { .. } | Error::Unconfirmed { .. } => {
                 !retry_may_duplicate
                     && attempts.counted_attempts <= self.settings.retries
-                    && self.settings.retry_codes.contains(code)
+                    && error
+                        .code()
+                        .is_some_and(|code| self.settings.retry_codes.contains(&code))
             }
             _ => false,
         }
@@ -407,7 +438,7 @@ impl ProducerState {
         }
         let (result, answer_fields) = match answer {
             Ok(answer) => (
-                SendReceipt::from_answer(
+                read_answer(
                     &self.core.settings,
                     &addr,
                     &answer,
@@ -425,12 +456,11 @@ impl ProducerState {
             self.queue_selector
                 .record(&queue.broker_name, result.is_ok().then_some(elapsed));
         }
-        let may_resend_unconfirmed = !matches!(target, SendTarget::Queue(_));
-        self.evaluate_attempt(&addr, result, attempts, may_resend_unconfirmed)
+        result.inspect_err(|error| attempts.count_failure(error))
     }
 
-    /// The queue that deduplication demands, if any: that of a pinned send, or a queue of the one broker set that gets
-    /// all messages with this `DEDUP_ID`.
+    /// The queue that order or deduplication demands, if any: that of a pinned send, that of a key, or a queue of the
+    /// one broker set that gets all messages with this `DEDUP_ID`.
     async fn required_queue(
         &self,
         route: &Route,
@@ -440,7 +470,15 @@ impl ProducerState {
     ) -> Result<Option<MessageQueue>> {
         match target {
             _ if attempts.pinned_to_queue => Ok(attempts.maybe_stored_in.clone()),
-            SendTarget::Any => self.dedup_queue(route, outgoing, attempts.deadline).await,
+            SendTarget::Any => self.dedup_queue(route, outgoing),
+            SendTarget::Keyed(key) => {
+                let topic = &outgoing.topic;
+                let lookup = Box::pin(self.queue_of_key(topic, *key));
+                let queue = self
+                    .core
+                    .with_lookup_deadline(topic, attempts.deadline, lookup);
+                queue.await.map(Some)
+            }
             _ => Ok(None),
         }
     }
@@ -467,39 +505,6 @@ impl ProducerState {
                     .master_by(attempts.deadline, topic, &queue.broker_name)
                     .await
             }
-        }
-    }
-
-    /// Counts a failed attempt towards the retry limit if it may have reached a broker, unless the master was changing.
-    /// A receipt whose flush or replication is unconfirmed becomes a retryable error, if `retry_if_unconfirmed`,
-    /// `may_resend_unconfirmed` and the retry limit all allow it.
-    pub(super) fn evaluate_attempt(
-        &self,
-        addr: &str,
-        result: Result<SendReceipt>,
-        attempts: &mut SendAttempts,
-        may_resend_unconfirmed: bool,
-    ) -> Result<SendReceipt> {
-        match result {
-            Ok(receipt)
-                if receipt.status != SendStatus::Stored
-                    && self.settings.retry_if_unconfirmed
-                    && attempts.counted_attempts < self.settings.retries
-                    && may_resend_unconfirmed =>
-            {
-                attempts.counted_attempts += 1;
-                Err(Error::Refused {
-                    addr: addr.to_owned(),
-                    code: response::SYSTEM_BUSY,
-                    remark: format!("stored, but {:?}", receipt.status),
-                })
-            }
-            Err(error) => {
-                attempts.counted_attempts +=
-                    u32::from(!error.never_sent() && !is_master_change(&error));
-                Err(error)
-            }
-            ok => ok,
         }
     }
 
@@ -610,6 +615,8 @@ impl ProducerState {
                 .any_queue(topic, queues, last_broker)
                 .ok_or_else(no_queue),
             SendTarget::Queue(queue) => Ok(queue),
+            // A key leaves no choice: see `required_queue`.
+            SendTarget::Keyed(_) => Err(no_queue()),
             SendTarget::Selected(_) if queues.is_empty() => Err(no_queue()),
             SendTarget::Selected(select) => {
                 let index = panics::catch_panic("the queue selector", || select(queues)).map_err(
@@ -646,25 +653,19 @@ pub(super) async fn acquire_within<P>(
     Ok(permit)
 }
 
+/// The later error, unless it would hide that an earlier attempt has reached a broker or may have stored the message.
+/// The caller would then assume that resending creates no duplicate.
+fn error_to_report(earlier: Option<Error>, later: Error) -> Error {
+    earlier
+        .filter(|earlier| later.never_sent() || (earlier.may_be_stored() && !later.may_be_stored()))
+        .unwrap_or(later)
+}
+
 /// Whether the client refused the attempt without trying the broker, which may therefore be healthy.
 fn is_client_side(error: &Error) -> bool {
     matches!(
         error,
         Error::Call(CallError::BackingOff { .. } | CallError::TooMany { .. })
-    )
-}
-
-/// Whether the broker refused the request, storing nothing, because of a change of master. That includes a new master
-/// that has no in-sync slaves yet, or is still reading its log.
-pub(crate) fn is_master_change(error: &Error) -> bool {
-    matches!(
-        error.refusal_kind(),
-        Some(
-            RefusalKind::NotMaster
-                | RefusalKind::Stopping
-                | RefusalKind::TooFewInSync
-                | RefusalKind::ReadingLog
-        )
     )
 }
 
@@ -692,6 +693,11 @@ impl SendAttempts {
         attempts
     }
 
+    /// Counts a failed attempt towards the retry limit if it may have reached a broker, unless the master was changing.
+    pub(super) fn count_failure(&mut self, error: &Error) {
+        self.counted_attempts += u32::from(!error.never_sent() && !error.is_master_change());
+    }
+
     fn remaining(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
@@ -709,8 +715,14 @@ impl SendAttempts {
     }
 
     /// Wraps the last error in `Error::SendFailed`. After a single attempt, only a transport error is wrapped.
+    /// `Error::Unconfirmed` never is, because callers match it to get its receipt.
     fn into_error(self, topic: &str, error: Error) -> Error {
-        if self.total_attempts <= 1 && !matches!(error, Error::Call(_)) {
+        let is_wrapped = match error {
+            Error::Unconfirmed { .. } => false,
+            Error::Call(_) => true,
+            _ => self.total_attempts > 1,
+        };
+        if !is_wrapped {
             return error;
         }
         Error::SendFailed {

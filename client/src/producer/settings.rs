@@ -14,7 +14,6 @@ pub(crate) struct Settings {
     pub(crate) attempt_timeout: Option<Duration>,
     pub(crate) retries: u32,
     pub(crate) retry_codes: Vec<i32>,
-    pub(crate) retry_if_unconfirmed: bool,
     pub(crate) max_message_size: usize,
     /// The body size in bytes from which messages are compressed.
     pub(crate) compression_threshold: usize,
@@ -23,5 +22,4 @@ pub(crate) struct Settings {
     pub(crate) new_topic_queues: i32,
     pub(crate) max_in_flight: u32,
     pub(crate) batching: Option<Batching>,
-    pub(crate) strict_order: bool,
 }

@@ -9,19 +9,19 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::caches::{DedupTopics, HungBrokers, StrictOrderQueues};
+use super::caches::{DedupTopics, HungBrokers, KeyedQueues, LargeBatchLimit};
 use super::destinations::Destinations;
 use super::open_batches::Batcher;
 use super::pending_queues::PendingQueues;
 use super::queue_choice::QueueSelector;
 use super::quota_waiters::QuotaWaitQueues;
 use super::settings::Settings;
-use super::transaction_state::TransactionChecker;
-use crate::core::Core;
-use crate::hooks::SendHook;
-use crate::shutdown::Shutdown;
-use crate::stats::SendCounters;
-use crate::trace::Tracer;
+use crate::connection::core::Core;
+use crate::message::transaction_state::TransactionChecker;
+use crate::observing::hooks::SendHook;
+use crate::observing::stats::SendCounters;
+use crate::observing::trace::Tracer;
+use crate::system::shutdown::Shutdown;
 
 pub(crate) struct ProducerState {
     pub(crate) core: Arc<Core>,
@@ -40,9 +40,13 @@ pub(crate) struct ProducerState {
     pub(super) destinations: DashMap<String, Arc<Destinations>>,
     /// By broker address: the highest delay level that the broker supports.
     pub(super) delay_levels: DashMap<String, i32>,
-    /// By topic: the queues among which keyed sends choose, if `strict_order` is set.
-    pub(super) strict_order_queues: DashMap<String, StrictOrderQueues>,
+    /// By topic: the queues among which keyed sends choose. Locked while the list is renewed.
+    pub(super) keyed_queues: DashMap<String, Arc<tokio::sync::Mutex<Option<Arc<KeyedQueues>>>>>,
     pub(super) dedup_topics: DedupTopics,
+    /// By topic and broker set.
+    pub(super) large_batch_limits: DashMap<(String, String), LargeBatchLimit>,
+    /// Limits the bodies that blocking threads compress at a time.
+    pub(super) compression_permits: Arc<Semaphore>,
     pub(super) transaction_checker: Option<TransactionChecker>,
     pub(super) transaction_check_permits: Arc<Semaphore>,
     pub(super) has_left_group: AtomicBool,

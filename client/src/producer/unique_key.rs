@@ -2,7 +2,7 @@
 
 use minimq_protocol::message_id::MAX_ID_LEN;
 
-use crate::core::Core;
+use crate::connection::core::Core;
 
 /// A message's unique id (the property `UNIQ_KEY`), stored inline to avoid an allocation for each send.
 pub(super) struct UniqueKey {

@@ -39,7 +39,7 @@ impl Application {
     ) -> Result<OrderedOutcome, &'static str> {
         match self.process_one(&message).await {
             End::Processed => Ok(OrderedOutcome::Done),
-            End::Rejected => Ok(OrderedOutcome::reject()),
+            End::Rejected => Ok(OrderedOutcome::Reject),
             _ => Err(JOB_ERROR),
         }
     }

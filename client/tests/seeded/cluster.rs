@@ -72,7 +72,7 @@ impl Cluster {
             .set("messageDelayLevel", "1s")
             .set("messageIndexEnable", false)
             .set("mappedFileSizeConsumeQueue", 20_000)
-            // With a queue's first message in memory, `StartFrom::End` would start at the beginning.
+            // In a young topic, the broker's default offset would hide a wrong start.
             .set("accessMessageInMemoryMaxRatio", 0)
             .set("coldDataFlowControlEnable", false);
         let broker = self.local.start_broker(&server.name(), keys).await;

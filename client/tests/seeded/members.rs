@@ -260,9 +260,9 @@ impl Consumer {
 
     async fn shutdown(&self) {
         match self {
-            Self::Push(consumer) => consumer.shutdown().await,
-            Self::Pull(consumer) => consumer.shutdown().await,
-            Self::Receiver(receiver) => receiver.shutdown().await,
+            Self::Push(consumer) => _ = consumer.stop().await,
+            Self::Pull(consumer) => _ = consumer.stop().await,
+            Self::Receiver(receiver) => _ = receiver.stop().await,
         }
     }
 }

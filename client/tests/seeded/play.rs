@@ -24,7 +24,7 @@ const KEYED_SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn play(scenario: Arc<Scenario>, ledger: Arc<Ledger>, folder: &Path) {
     let cluster = Cluster::start(folder).await;
-    let keyed = cluster.client().await.producer("keyed").strict_order(true);
+    let keyed = cluster.client().await.producer("keyed");
     let mut stage = Stage {
         scenario: scenario.clone(),
         ledger,

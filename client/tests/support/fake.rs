@@ -82,6 +82,7 @@ struct State {
     refused_uploads: Mutex<usize>,
     wants_upload: Mutex<bool>,
     requests: Mutex<Vec<Command>>,
+    last_connection: Mutex<Option<Connection>>,
     scripts: Mutex<BTreeMap<i32, Script>>,
     /// Name and address of further brokers in its routes.
     beside: Mutex<Vec<(String, String)>>,
@@ -120,6 +121,7 @@ impl Fake {
             refused_uploads: Mutex::default(),
             wants_upload: Mutex::default(),
             requests: Mutex::default(),
+            last_connection: Mutex::default(),
             scripts: Mutex::default(),
             beside: Mutex::default(),
             waiting: Mutex::default(),
@@ -298,6 +300,11 @@ impl Fake {
         responder.respond(answer.expect("it has a usual answer"));
     }
 
+    /// The connection that was opened last.
+    pub fn connection(&self) -> Connection {
+        self.state.last_connection.lock().clone().unwrap()
+    }
+
     pub fn all_requests(&self) -> Vec<Command> {
         self.state.requests.lock().clone()
     }
@@ -308,7 +315,7 @@ impl Fake {
     }
 }
 
-fn record(topic: &str, offset: i64, stored_ms: i64, body: &str) -> Vec<u8> {
+pub fn record(topic: &str, offset: i64, stored_ms: i64, body: &str) -> Vec<u8> {
     let host = SocketAddr::from(([127, 0, 0, 1], 1));
     let fields = RecordFields {
         topic,
@@ -336,7 +343,9 @@ struct Serving(Arc<State>);
 impl Service for Serving {
     type Session = ();
 
-    fn open(&self, _: &Connection) {}
+    fn open(&self, connection: &Connection) {
+        *self.0.last_connection.lock() = Some(connection.clone());
+    }
 
     fn request(&self, (): &mut (), command: Command, answers: &mut Answers<'_>) {
         let state = &self.0;

@@ -2,7 +2,7 @@
 
 use minimq_client::{
     Client, ConsumerEvent, ConsumerEvents, ConsumerProblem, ConsumerStatus, Error, PullConsumer,
-    PushConsumer, Receiver, Result, StreamExt,
+    PushConsumer, Receiver, Result, StartFrom, StreamExt,
 };
 
 use super::applications::writing;
@@ -33,7 +33,7 @@ enum Consumer {
     Receiver(Receiver),
 }
 
-/// A consumer of `T` with default settings, alone in a group that is named after its kind.
+/// A consumer of `T`, alone in a group that is named after its kind.
 pub struct Member {
     pub kind: Kind,
     pub seen: Seen,
@@ -50,15 +50,29 @@ macro_rules! with_consumer {
     };
 }
 
+macro_rules! subscribed {
+    ($builder:expr, $from:ident) => {
+        match $from {
+            Some(from) => $builder.subscribe("T", "*").start_from(from),
+            None => $builder.subscribe("T", "*"),
+        }
+    };
+}
+
 impl Member {
     pub async fn of_each_kind(client: &Client) -> Vec<Self> {
         futures_util::future::join_all(KINDS.map(|kind| Self::start(client, kind))).await
     }
 
+    /// Starts at the end.
     pub async fn start(client: &Client, kind: Kind) -> Self {
+        Self::start_from(client, kind, Some(StartFrom::End)).await
+    }
+
+    pub async fn start_from(client: &Client, kind: Kind, from: Option<StartFrom>) -> Self {
         let (seen, group) = (Seen::default(), format!("{kind:?}"));
         let (push, log) = (
-            client.push_consumer(&group).subscribe("T", "*"),
+            subscribed!(client.push_consumer(&group), from),
             seen.clone(),
         );
         let consumer = match kind {
@@ -70,7 +84,7 @@ impl Member {
             }
             Kind::Ordered => Consumer::Push(push.run_ordered(writing(&log)).await.unwrap()),
             Kind::Pull => {
-                let builder = client.pull_consumer(group).subscribe("T", "*");
+                let builder = subscribed!(client.pull_consumer(group), from);
                 let consumer = builder.start().await.unwrap();
                 let mut messages = consumer.messages();
                 tokio::spawn(async move {
@@ -82,7 +96,7 @@ impl Member {
                 Consumer::Pull(consumer)
             }
             Kind::Receiver => {
-                let builder = client.receiver(group).subscribe("T", "*");
+                let builder = subscribed!(client.receiver(group), from);
                 let receiver = builder.start().await.unwrap();
                 let mut messages = receiver.messages();
                 tokio::spawn(async move {

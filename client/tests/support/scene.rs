@@ -34,7 +34,7 @@ impl Scene {
         scene
     }
 
-    /// No message counts as being in memory, so the broker does not move a new group to the beginning.
+    /// No message counts as being in memory, as in a topic that is no longer young.
     pub async fn cold_cluster() -> Cluster {
         Cluster::start_with(&[("accessMessageInMemoryMaxRatio", "0")]).await
     }

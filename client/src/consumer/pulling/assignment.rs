@@ -24,20 +24,22 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::commit::commit;
+use super::continuity::Continuity;
 use super::locks::QueueLocks;
 use super::offset_store::{CommitKind, OFFSET_TIMEOUT, OffsetStore};
 use super::owner::{QueueRunner, StageTrackers};
 use super::queue::AssignedQueue;
 use super::slot::QueueSlot;
 use super::start::StartOffsets;
-use crate::Delivery;
+use crate::connection::queue_offsets::OffsetSource;
 use crate::consumer::handler::Handler;
 use crate::consumer::membership::Membership;
 use crate::consumer::status::ConsumerEvent;
-use crate::effects::SideEffects;
+use crate::error::effects::SideEffects;
 use crate::error::{Error, Result};
-use crate::panics::catch_panic;
-use crate::queue_offsets::OffsetSource;
+use crate::message::delivery::Delivery;
+use crate::message::job::Job;
+use crate::system::panics::catch_panic;
 
 /// How long a step that involves all queues waits for the queues of a slow broker.
 const SLOW_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -73,6 +75,7 @@ impl AssignmentTable {
 pub(in crate::consumer) struct Batch {
     pub(in crate::consumer) queue: Arc<AssignedQueue>,
     pub(in crate::consumer) messages: Vec<Delivery>,
+    pub(in crate::consumer) job: Job,
 }
 
 impl Assignment {
@@ -85,7 +88,7 @@ impl Assignment {
         let shares_queues = !is_manual && !membership.settings.broadcast;
         let runner = QueueRunner {
             start_offsets: StartOffsets::new(membership.clone(), store.clone()),
-            locks: shares_queues.then(|| QueueLocks::new(membership.clone())),
+            locks: shares_queues.then(|| QueueLocks::new(membership.clone(), handler.is_some())),
             fetch_state: Arc::default(),
             started: CancellationToken::new(),
             changed: Notify::new(),
@@ -281,8 +284,14 @@ impl Assignment {
             .chain(&table.slots);
         let batch = round_robin.take(table.slots.len()).find_map(|(_, slot)| {
             let queue = slot.owned()?;
+            // Begun first, so that a drain that starts now waits for these messages.
+            let job = Job::begin(&queue.jobs);
             let messages = queue.take(max);
-            (!messages.is_empty()).then_some(Batch { queue, messages })
+            (!messages.is_empty()).then_some(Batch {
+                queue,
+                messages,
+                job,
+            })
         })?;
         table.last_polled = Some(batch.queue.queue.clone());
         Some(batch)
@@ -339,6 +348,26 @@ impl Assignment {
                 });
             }
         }
+    }
+
+    /// Seeks as a broker's notice says, unless the queue has been replaced since `chosen_ms`. The offset would then pass
+    /// over messages that nobody has meant to skip.
+    pub(in crate::consumer) async fn follow_seek(
+        &self,
+        queue: &MessageQueue,
+        offset: i64,
+        chosen_ms: Option<i64>,
+    ) -> Result<()> {
+        let Membership { core, group, .. } = self.membership();
+        if let Some(chosen_ms) = chosen_ms {
+            let master = core.master_or_slave(queue).await?;
+            let chosen = Continuity::since(offset, chosen_ms);
+            if chosen.check(core, group, queue, &master).await?.is_some() {
+                tracing::warn!(%queue, group, "the notice of a seek is older than the queue, and is ignored");
+                return Ok(());
+            }
+        }
+        self.seek(queue, offset).await
     }
 
     /// Commits all offsets and waits until they are stored. Also fails if, since the last call, a queue was given up

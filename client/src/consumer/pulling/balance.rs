@@ -12,11 +12,11 @@ use minimq_protocol::header::GetConsumerListByGroupRequest;
 
 use super::assignment::Assignment;
 use crate::consumer::membership::{Membership, SubscribedTopic};
-use crate::core::body_of;
+use crate::consumer::rebalance::Allocation;
+use crate::error::answers::body_of;
 use crate::error::{Error, Result};
-use crate::panics::catch_panic;
-use crate::rebalance::Allocation;
-use crate::route::Route;
+use crate::routes::route::Route;
+use crate::system::panics::catch_panic;
 
 /// When to try again if a topic has no route or no broker has answered.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
@@ -159,5 +159,6 @@ async fn member_ids_at(membership: &Membership, addr: &str) -> Result<Vec<String
         addr: addr.to_owned(),
         code: response::CONSUMER_NOT_ONLINE,
         remark: format!("this client is not among the members of group {group}"),
+        kind: None,
     })
 }

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::offset_store::{CommitKind, OffsetStore};
 use super::queue::{AssignedQueue, Phase};
 use crate::consumer::status::ConsumerPart;
-use crate::effects::SideEffects;
+use crate::error::effects::SideEffects;
 use crate::error::{Error, Result};
 
 /// An unchanged offset is committed again after this time, in case the broker has lost it.

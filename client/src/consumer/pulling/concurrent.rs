@@ -12,12 +12,13 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::queue::AssignedQueue;
-use super::send_back::SendBack;
-use crate::Delivery;
-use crate::clock::now_ms;
+use super::send_back::{SendBack, skips_in_broadcast};
 use crate::consumer::handler::{Handler, HandlerResult};
-use crate::consumer::outcome::Outcome;
-use crate::hooks::HandlerEnd;
+use crate::consumer::outcome::{Outcome, backoff};
+use crate::consumer::settings::MIN_PERIOD;
+use crate::message::delivery::Delivery;
+use crate::observing::hooks::HandlerEnd;
+use crate::system::clock::now_ms;
 
 /// If a failed message could not be sent back, its handler is called again after this time.
 const LOCAL_RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -145,7 +146,7 @@ async fn consume(
     ConsumedBatch::default()
 }
 
-/// A failed message is sent back to the broker. If that fails, it is retried locally.
+/// A failed message is sent back to the broker. If that fails, or if the member broadcasts, it is retried locally.
 async fn settle(
     queue: &Arc<AssignedQueue>,
     mut delivery: Delivery,
@@ -154,34 +155,32 @@ async fn settle(
 ) {
     let membership = &queue.membership;
     let offset = delivery.queue_offset();
-    // Only `Outcome::Done` has no delay level.
-    let Some(level) = outcome.send_back_level() else {
+    if outcome == Outcome::Done {
         membership
             .stats
             .record_consumed(&queue.queue.topic, 1, elapsed);
         return queue.finish([offset]);
-    };
-    membership.stats.record_failure(&queue.queue.topic, elapsed);
-    if membership.settings.broadcast {
-        tracing::warn!(
-            id = delivery.id(),
-            "a broadcast message that failed is not delivered again"
-        );
-        return queue.finish([offset]);
     }
-    let sent_back = match outcome.delay() {
-        Some(delay) => SendBack::of(membership).retry_after(&delivery, delay).await,
-        None => {
-            SendBack::of(membership)
-                .retry_at_level(&delivery, level)
-                .await
+    membership.stats.record_failure(&queue.queue.topic, elapsed);
+    let pause = if membership.settings.broadcast {
+        if skips_in_broadcast(membership, &delivery, outcome) {
+            return queue.finish([offset]);
         }
+        let delay = outcome
+            .chosen_delay()
+            .unwrap_or_else(|| backoff(delivery.local_retries));
+        delay.max(MIN_PERIOD)
+    } else {
+        let Err(error) = SendBack::of(membership).failed(&delivery, outcome).await else {
+            return queue.finish([offset]);
+        };
+        let pause = match outcome {
+            Outcome::RetryAfter(delay) => delay.max(LOCAL_RETRY_DELAY),
+            _ => LOCAL_RETRY_DELAY,
+        };
+        tracing::warn!(id = delivery.id(), %error, "a message cannot be sent back; it is tried again here in {pause:?}");
+        pause
     };
-    let Err(error) = sent_back else {
-        return queue.finish([offset]);
-    };
-    let pause = outcome.delay().unwrap_or_default().max(LOCAL_RETRY_DELAY);
-    tracing::warn!(id = delivery.id(), %error, "a message cannot be sent back; it is tried again here in {pause:?}");
     delivery.record_local_failure();
     let task_queue = queue.clone();
     queue.spawn_until_draining(async move {

@@ -17,9 +17,9 @@ use minimq_protocol::sys_flag::pull;
 use parking_lot::Mutex;
 
 use super::offset_store::OFFSET_TIMEOUT;
-use crate::clock::now_ms;
-use crate::core::Core;
+use crate::connection::core::Core;
 use crate::error::{Error, Result};
+use crate::system::clock::now_ms;
 
 /// All messages before `offset` were stored no later than `time_ms`.
 #[derive(Clone, Copy, Default)]

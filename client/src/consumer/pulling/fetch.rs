@@ -20,15 +20,15 @@ use super::queue::AssignedQueue;
 use super::request::{Pull, PullOutcome};
 use super::send_back::SendBack;
 use super::slot::QueueSlot;
-use crate::Delivery;
-use crate::clock::now_ms;
 use crate::consumer::budget::MemoryCharge;
 use crate::consumer::membership::Membership;
+use crate::consumer::process_queue::ProcessQueue;
 use crate::consumer::settings::MIN_PERIOD;
-use crate::delivery::Recipient;
 use crate::error::{Error, Result};
-use crate::filter::Subscription;
-use crate::process_queue::ProcessQueue;
+use crate::message::delivery::Delivery;
+use crate::message::delivery::Recipient;
+use crate::message::filter::Subscription;
+use crate::system::clock::now_ms;
 
 const ERROR_BACKOFF: Duration = Duration::from_secs(1);
 const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(250);
@@ -272,7 +272,11 @@ impl Fetcher {
                     header.min_offset,
                     header.max_offset,
                 );
-                messages.push(message.for_recipient(&recipient));
+                messages.push(
+                    message
+                        .for_recipient(&recipient)
+                        .in_order(self.queue.is_ordered),
+                );
             }
             resume_offset += 1;
             Ok(())
@@ -301,7 +305,7 @@ impl Fetcher {
             settings,
             ..
         } = &*self.queue.membership;
-        let retries_for_ever = settings.is_ordered && settings.max_retries.is_none();
+        let retries_for_ever = self.queue.is_ordered && settings.max_retries.is_none();
         if self.is_polled || settings.broadcast || retries_for_ever || error.is_missing_feature() {
             return Err(self.unreadable_error(error));
         }
@@ -367,16 +371,15 @@ fn backoff_for(error: &Error) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Client;
     use crate::consumer::liveness::LONG_POLL_MARGIN;
     use crate::consumer::settings::Settings;
 
     /// Adds up all the waits that can delay a queue with a client's default settings.
-    #[tokio::test]
-    async fn no_queue_is_left_unpulled_for_more_than_35_seconds() {
+    #[test]
+    fn no_queue_is_left_unpulled_for_more_than_35_seconds() {
         let limit = Duration::from_secs(35);
-        let client = Client::connect("127.0.0.1:1;127.0.0.1:2").await.unwrap();
-        let (client_settings, consumer_settings) = (&client.core.settings, Settings::default());
+        let (client_settings, consumer_settings) =
+            (crate::settings::Settings::default(), Settings::default());
         let connect = minimq_remoting::ClientConfig::default();
         // The broker has disappeared without closing its connection. The connection ends, both name servers are asked
         // without success, and then a pull to another address starts, after the longest pause of a failed connection.

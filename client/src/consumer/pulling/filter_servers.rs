@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::random;
+use crate::system::random;
 
 const AVOID_DURATION: Duration = Duration::from_secs(30);
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use minimq_protocol::body::FullGroup;
+use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::GetSubscriptionGroupConfigRequest;
 use minimq_protocol::{Command, json};
@@ -16,10 +16,10 @@ use tokio::time::{Instant, sleep_until};
 use super::assignment::Assignment;
 use super::slot::QueueSlot;
 use crate::consumer::membership::Membership;
-use crate::core::body_of;
+use crate::consumer::process_queue::ProcessQueue;
+use crate::error::answers::body_of;
 use crate::error::{Error, Result};
-use crate::process_queue::ProcessQueue;
-use crate::route::any_address;
+use crate::routes::route::any_address;
 
 /// How often the brokers are asked. It is also the time limit of each request, so that a hung broker does not delay the
 /// next check at the other brokers.
@@ -81,8 +81,8 @@ async fn is_paused_at(membership: &Membership, addr: &str) -> Result<bool> {
     let header = GetSubscriptionGroupConfigRequest { group };
     let request = Command::request_with(request::GET_SUBSCRIPTIONGROUP_CONFIG, &header);
     let answer = core.call(addr, request, CHECK_INTERVAL).await?;
-    let settings: FullGroup = body_of(addr, &answer, json::decode)?;
-    Ok(!settings.base.consume_enable)
+    let settings: SubscriptionGroupConfig = body_of(addr, &answer, json::decode)?;
+    Ok(!settings.consume_enable)
 }
 
 fn set_paused(assignment: &Assignment, slot: &QueueSlot, addr: &str, is_paused: bool) {
@@ -97,6 +97,7 @@ fn set_paused(assignment: &Assignment, slot: &QueueSlot, addr: &str, is_paused: 
             remark: format!(
                 "subscription group no permission, {group}: the group is paused until `mqadmin group resume {group}`"
             ),
+            kind: None,
         });
     } else if queue.is_group_paused() {
         queue.set_group_paused(false);

@@ -11,7 +11,7 @@ use futures_util::future::OptionFuture;
 use minimq_protocol::Command;
 use minimq_protocol::body::{LockBatchBody, LockBatchResponseBody, MessageQueue};
 use minimq_protocol::code::request;
-use minimq_protocol::header::FROM_FORMER_MEMBERS;
+use minimq_protocol::header::{FIFO_TOPICS, FROM_FORMER_MEMBERS};
 use minimq_remoting::Connection;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::lease::{HANDOVER_TIME, Lease, LockHolder, LockState};
 use crate::consumer::membership::Membership;
-use crate::core::body_of;
+use crate::error::answers::body_of;
 use crate::error::{Error, Result};
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(20);
@@ -31,13 +31,15 @@ const UNLOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct QueueLocks {
     membership: Arc<Membership>,
+    has_handler: bool,
     by_broker: Mutex<HashMap<String, Arc<BrokerLocks>>>,
 }
 
 impl QueueLocks {
-    pub(super) fn new(membership: Arc<Membership>) -> Self {
+    pub(super) fn new(membership: Arc<Membership>, has_handler: bool) -> Self {
         Self {
             membership,
+            has_handler,
             by_broker: Mutex::default(),
         }
     }
@@ -46,6 +48,7 @@ impl QueueLocks {
         let create = || {
             Arc::new(BrokerLocks {
                 membership: self.membership.clone(),
+                has_handler: self.has_handler,
                 broker_name: queue.broker_name.clone(),
                 table: Mutex::default(),
                 changed: Notify::new(),
@@ -134,6 +137,7 @@ impl LockClaim {
 
 struct BrokerLocks {
     membership: Arc<Membership>,
+    has_handler: bool,
     broker_name: String,
     table: Mutex<LockTable>,
     changed: Notify,
@@ -222,10 +226,10 @@ impl BrokerLocks {
     }
 
     /// A renewal never takes a lock from another client.
-    fn lock_mode_of(&self, entry: &ClaimEntry) -> LockMode {
+    fn lock_mode_of(&self, queue: &MessageQueue, entry: &ClaimEntry) -> LockMode {
         let is_held = matches!(*entry.state.borrow(), LockState::Held { .. });
         if is_held
-            || self.membership.settings.is_ordered
+            || self.membership.is_ordered(&queue.topic)
             || entry.claimed_at.elapsed() < HANDOVER_TIME
         {
             LockMode::OnlyIfFree
@@ -238,10 +242,9 @@ impl BrokerLocks {
         let requested_at = Instant::now();
         let queues: Vec<MessageQueue> = {
             let table = self.table.lock();
-            let due = table
-                .claimed
-                .iter()
-                .filter(|(_, entry)| entry.due <= requested_at && self.lock_mode_of(entry) == mode);
+            let due = table.claimed.iter().filter(|(queue, entry)| {
+                entry.due <= requested_at && self.lock_mode_of(queue, entry) == mode
+            });
             due.map(|(queue, _)| queue.clone()).collect()
         };
         if queues.is_empty() {
@@ -301,6 +304,10 @@ impl BrokerLocks {
             .call(&addr, request, core.settings.request_timeout)
             .await?;
         let body = body_of(&addr, &answer, LockBatchResponseBody::from_json)?;
+        // An application that polls decides the order of its work itself.
+        if let Some(topics) = answer.ext.get(FIFO_TOPICS).filter(|_| self.has_handler) {
+            self.membership.record_fifo_topics(topics.split(','));
+        }
         Ok(LockAnswer {
             granted: body.lock_ok_mq_set.into_iter().collect(),
             // If the broker echoes `FROM_FORMER_MEMBERS`, it supports that field, so any lock that it still refused

@@ -27,5 +27,5 @@ pub(super) use assignment::Assignment;
 pub(super) use balance::keep_balanced;
 pub(super) use group_pause::follow_group_pause;
 pub(super) use offset_store::OFFSET_TIMEOUT;
-pub(super) use polls::{PollState, Poller};
+pub(super) use polls::Poller;
 pub(super) use queue::AssignedQueue;

@@ -20,8 +20,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use minimq_protocol::body::{LocalOffsetTable, MessageQueue};
 use parking_lot::Mutex;
 
-use crate::clock::now_ms;
 use crate::error::{Error, Result};
+use crate::system::clock::now_ms;
 
 /// How far a file's modification time may lag behind the system clock.
 const FILE_TIME_LAG_MS: i64 = 20;

@@ -8,11 +8,11 @@ use minimq_protocol::body::MessageQueue;
 use minimq_protocol::internal::BY_CONSUMER_FIELD;
 
 use super::offset_file::OffsetFile;
+use crate::connection::core::Core;
+use crate::connection::queue_offsets::commit_offset_request;
 use crate::consumer::membership::Membership;
 use crate::consumer::settings::StartFrom;
-use crate::core::Core;
 use crate::error::{Error, Result};
-use crate::queue_offsets::commit_offset_request;
 
 pub(crate) const OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often an unanswered commit checks whether the master has changed.
@@ -49,7 +49,7 @@ impl OffsetStore {
         let file = OffsetFile::open(
             folder,
             core.settings.instance.clone(),
-            settings.from == StartFrom::End,
+            settings.start_from() == StartFrom::End,
         );
         Ok(Self::File(file.await?))
     }

@@ -7,9 +7,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::lease::Lease;
 use super::queue::AssignedQueue;
-use super::send_back::SendBack;
-use crate::Delivery;
-use crate::clock::now_ms;
+use super::send_back::{SendBack, skips_in_broadcast};
 use crate::consumer::handler::Handler;
 use crate::consumer::health::STALLED_AFTER_FAILURES;
 use crate::consumer::membership::Membership;
@@ -17,6 +15,8 @@ use crate::consumer::outcome::Outcome;
 use crate::consumer::settings::MIN_PERIOD;
 use crate::consumer::status::ConsumerPart;
 use crate::error::Error;
+use crate::message::delivery::Delivery;
+use crate::system::clock::now_ms;
 
 /// Ends when the queue starts to drain. A handler call in progress is not interrupted.
 pub(super) async fn consume_in_order(queue: Arc<AssignedQueue>, handler: Arc<Handler>) {
@@ -33,21 +33,29 @@ pub(super) async fn consume_in_order(queue: Arc<AssignedQueue>, handler: Arc<Han
         .run_until_cancelled(wait_until_ready(&queue, &handler))
         .await
     {
-        let Some(mut delivery) = queue.take(1).pop() else {
+        let mut batch = queue.take(settings.handler_batch);
+        if batch.is_empty() {
+            continue;
+        }
+        queue.last_consume_ms.store(now_ms(), Ordering::Relaxed);
+        let handled = handler.call(&queue.queue, &batch).await;
+        drop(permit);
+        // The messages behind a failed one come again after it, whatever their own outcomes are.
+        let is_done = |index: &usize| handled.outcomes.get(*index) == Outcome::Done;
+        let done = (0..batch.len()).take_while(is_done).count();
+        let mut unfinished = batch.split_off(done).into_iter();
+        if done > 0 {
+            stall_indicator = None;
+            stats.record_consumed(&queue.queue.topic, done, handled.elapsed * done as u32);
+            queue.finish(batch.iter().map(Delivery::queue_offset));
+        }
+        let Some(mut delivery) = unfinished.next() else {
             continue;
         };
-        let offset = delivery.queue_offset();
-        queue.last_consume_ms.store(now_ms(), Ordering::Relaxed);
-        let handled = handler
-            .call(&queue.queue, std::slice::from_ref(&delivery))
-            .await;
-        drop(permit);
-        let outcome = handled.outcomes.get(0);
-        match outcome {
-            Outcome::Done => stats.record_consumed(&queue.queue.topic, 1, handled.elapsed),
-            _ => stats.record_failure(&queue.queue.topic, handled.elapsed),
-        }
-        if outcome == Outcome::Done || try_give_up(&queue.membership, &delivery, outcome).await {
+        queue.put_back(unfinished.collect());
+        let (offset, outcome) = (delivery.queue_offset(), handled.outcomes.get(done));
+        stats.record_failure(&queue.queue.topic, handled.elapsed);
+        if try_give_up(&queue.membership, &delivery, outcome).await {
             stall_indicator = None;
             queue.finish([offset]);
             continue;
@@ -71,7 +79,7 @@ pub(super) async fn consume_in_order(queue: Arc<AssignedQueue>, handler: Arc<Han
         }
         queue.put_back(vec![delivery]);
         let pause = outcome
-            .delay()
+            .chosen_delay()
             .unwrap_or(settings.suspend_time)
             .max(MIN_PERIOD);
         queue
@@ -104,21 +112,14 @@ async fn wait_until_ready(
 /// Makes a message a dead letter if it is rejected or has failed too often. Returns whether the queue may move past the
 /// message.
 async fn try_give_up(membership: &Membership, delivery: &Delivery, outcome: Outcome) -> bool {
-    let is_rejected = outcome == Outcome::Reject;
     if membership.settings.broadcast {
-        if is_rejected {
-            tracing::warn!(
-                id = delivery.id(),
-                "a broadcast message that is rejected is skipped"
-            );
-        }
-        return is_rejected;
+        return skips_in_broadcast(membership, delivery, outcome);
     }
-    let is_last_attempt = membership
-        .settings
-        .max_retries
-        .is_some_and(|max| delivery.attempts() >= max);
-    if !is_rejected && !is_last_attempt {
+    if outcome != Outcome::Reject
+        && !membership
+            .settings
+            .is_out_of_retries(delivery.attempts_used())
+    {
         return false;
     }
     let result = SendBack::of(membership).dead_letter(delivery).await;

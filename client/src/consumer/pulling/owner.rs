@@ -36,6 +36,8 @@ use crate::consumer::membership::Membership;
 use crate::error::Error;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// The time that a loop gets between dropping its last message and the poll or commit that marks it as consumed.
+const NEXT_POLL_TIME: Duration = Duration::from_millis(100);
 
 /// What the tasks of all assigned queues share.
 pub(super) struct QueueRunner {
@@ -183,7 +185,7 @@ impl QueueRunner {
                 slot.indicator.report_failure(&error);
             }
             tokens.acquiring = None;
-            if !settings.is_ordered && started.elapsed() >= max_wait {
+            if !self.membership.is_ordered(&slot.queue.topic) && started.elapsed() >= max_wait {
                 return;
             }
             if !is_held_by_other {
@@ -276,13 +278,11 @@ impl QueueRunner {
     }
 
     async fn consume(&self, slot: &Arc<QueueSlot>, queue: &Arc<AssignedQueue>) -> EndReason {
-        let Membership {
-            group, settings, ..
-        } = &*self.membership;
+        let group = &self.membership.group;
         // Ordered handlers must end before the lock can expire. Concurrent ones run until the lock is known to be lost.
         let lock_lost = async {
             match &queue.lease {
-                Some(lease) if settings.is_ordered => lease.wait_until_expired().await,
+                Some(lease) if queue.is_ordered => lease.wait_until_expired().await,
                 Some(lease) => lease.wait_until_lost().await,
                 None => std::future::pending().await,
             }
@@ -339,7 +339,7 @@ impl QueueRunner {
         );
         queue.spawn_until_draining(fetcher.run());
         match self.handler.clone() {
-            Some(handler) if self.membership.settings.is_ordered => {
+            Some(handler) if queue.is_ordered => {
                 queue.spawn(ordered::consume_in_order(queue.clone(), handler))
             }
             Some(handler) => {
@@ -365,18 +365,28 @@ impl QueueRunner {
         sleep(settings.drain()).await;
     }
 
-    /// Waits for the queue's tasks, which include its handlers. If a rebalance takes the queue from a `PullConsumer`,
-    /// also waits until the application has finished the messages that it holds. A seek or a stop skips that wait,
-    /// because the task that called `seek` or `stop` usually holds those messages itself.
+    /// Waits for the queue's tasks, which include its handlers, and until the application of a `PullConsumer` has
+    /// finished its messages. A seek does not wait for those, because it discards them.
     async fn drain(&self, queue: &AssignedQueue) {
         queue.tasks.wait().await;
+        if self.handler.is_some() {
+            return;
+        }
         let finished = async {
             while queue.phase() == Phase::Open && queue.has_in_flight() {
                 queue.room_freed.notified().await;
             }
         };
-        if self.handler.is_none() {
-            self.membership.stopping.run_until_cancelled(finished).await;
+        // A loop that was cancelled for the stop has dropped its messages, and will never finish them.
+        let abandoned = async {
+            self.membership.stopping.cancelled().await;
+            queue.jobs.close();
+            queue.jobs.wait().await;
+            sleep(NEXT_POLL_TIME).await;
+        };
+        tokio::select! {
+            () = finished => {}
+            () = abandoned => {}
         }
     }
 }

@@ -22,13 +22,13 @@ use tokio_util::task::TaskTracker;
 use super::continuity::Continuity;
 use super::lease::Lease;
 use super::start::StartOffset;
-use crate::Delivery;
-use crate::clock::now_ms;
 use crate::consumer::budget::MemoryCharge;
 use crate::consumer::membership::Membership;
+use crate::consumer::process_queue::ProcessQueue;
 use crate::consumer::status::ConsumerEvent;
 use crate::error::{Error, Result};
-use crate::process_queue::ProcessQueue;
+use crate::message::delivery::Delivery;
+use crate::system::clock::now_ms;
 
 /// Passed as `min_offset`, this makes `correct_offset` seek in either direction.
 const NOTHING_DELETED: i64 = 0;
@@ -65,6 +65,7 @@ pub(in crate::consumer) struct AssignedQueue {
     pub(in crate::consumer) queue: Arc<MessageQueue>,
     /// `None` if the consumer does not share queues with its group.
     pub(super) lease: Option<Lease>,
+    pub(super) is_ordered: bool,
     /// Detects that the broker's queue has diverged from what this consumer has read.
     pub(super) continuity: Continuity,
     state: Mutex<State>,
@@ -79,6 +80,8 @@ pub(in crate::consumer) struct AssignedQueue {
     /// Cancels all tasks of the queue, including running handlers.
     pub(super) cancelled: CancellationToken,
     pub(super) tasks: TaskTracker,
+    /// Has a `Job` for the polled messages that the application holds and has not finished.
+    pub(super) jobs: TaskTracker,
     pub(super) last_pull_ms: AtomicI64,
     pub(super) last_consume_ms: AtomicI64,
 }
@@ -105,6 +108,7 @@ impl AssignedQueue {
             charge: membership.budget.charge(0),
         };
         Arc::new(Self {
+            is_ordered: membership.is_ordered(&queue.topic),
             membership,
             queue,
             lease,
@@ -117,6 +121,7 @@ impl AssignedQueue {
             draining,
             cancelled: CancellationToken::new(),
             tasks: TaskTracker::new(),
+            jobs: TaskTracker::new(),
             last_pull_ms: AtomicI64::new(now_ms()),
             last_consume_ms: AtomicI64::new(now_ms()),
         })

@@ -22,11 +22,11 @@ use super::queue::AssignedQueue;
 use crate::consumer::health::HealthIndicator;
 use crate::consumer::liveness::LongPoll;
 use crate::consumer::membership::Membership;
-use crate::core::header_of;
+use crate::consumer::process_queue::ProcessQueue;
+use crate::error::answers::header_of;
 use crate::error::{Error, Result};
-use crate::filter::Subscription;
-use crate::process_queue::ProcessQueue;
-use crate::route::{Route, address_to_read};
+use crate::message::filter::Subscription;
+use crate::routes::route::{Route, address_to_read};
 
 /// A filter server that lacks the subscription's filter refuses the pull with an error remark that contains this text.
 const UPLOAD_FIRST: &str = "upload first";

@@ -12,18 +12,40 @@ use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_protocol::timer::is_timer_property;
 use minimq_protocol::{Command, sys_flag};
 
-use crate::Delivery;
+use crate::connection::core::Core;
 use crate::consumer::membership::Membership;
-use crate::core::Core;
+use crate::consumer::outcome::Outcome;
 use crate::error::{Error, Result};
-use crate::producer::Outgoing;
-use crate::timers::ms_text;
+use crate::message::delivery::Delivery;
+use crate::message::outgoing::Outgoing;
+use crate::system::clock::ms_text;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const DEFAULT_RETRIES: i32 = 16;
 /// The delay level of a message's first retry. Each further retry is one level higher.
 const FIRST_RETRY_LEVEL: i32 = 3;
+/// Lets the broker derive the delay from the number of failures.
+const BROKERS_CHOICE: i32 = 0;
 const DEAD_LETTER_LEVEL: i32 = -1;
+
+/// A broadcasting member cannot send a message back. It passes a failed one only if the application has given up on it.
+pub(super) fn skips_in_broadcast(
+    membership: &Membership,
+    delivery: &Delivery,
+    outcome: Outcome,
+) -> bool {
+    let skips = outcome == Outcome::Reject
+        || membership
+            .settings
+            .is_out_of_retries(delivery.local_retries);
+    if skips {
+        tracing::warn!(
+            id = delivery.id(),
+            "a broadcast message that is rejected, or has no retry left, is skipped"
+        );
+    }
+    skips
+}
 
 pub(super) struct SendBack<'a> {
     membership: &'a Membership,
@@ -42,13 +64,22 @@ impl<'a> SendBack<'a> {
         }
     }
 
-    /// Asks the broker to redeliver a message after the delay of `level`. With level 0, the broker derives the delay
-    /// from the number of failures. Level −1 makes the message a dead letter.
+    pub(super) async fn failed(&self, delivery: &Delivery, outcome: Outcome) -> Result<()> {
+        match outcome {
+            Outcome::Done => unreachable!("a consumed message is not sent back"),
+            Outcome::Retry => self.retry_at_level(delivery, BROKERS_CHOICE).await,
+            Outcome::RetryAfter(delay) => self.retry_after(delivery, delay).await,
+            Outcome::RetryAtLevel(level) => self.retry_at_level(delivery, level.max(1)).await,
+            Outcome::Reject => self.retry_at_level(delivery, DEAD_LETTER_LEVEL).await,
+        }
+    }
+
+    /// Asks the broker to redeliver a message after the delay of `level`.
     pub(super) async fn retry_at_level(&self, delivery: &Delivery, level: i32) -> Result<()> {
         let Err(error) = self.request_send_back(delivery, level).await else {
             // The broker's answer does not say whether the message has become a dead letter, so apply the broker's own
             // rule.
-            if level < 0 || delivery.record().reconsume_times() >= self.max_retries {
+            if level < 0 || delivery.record().attempts_used() >= self.max_retries {
                 self.membership.report_dead_letter(delivery);
             }
             return Ok(());
@@ -58,11 +89,11 @@ impl<'a> SendBack<'a> {
             %error,
             "the broker did not take the message back; it is sent as a new message"
         );
-        if level < 0 || delivery.attempts() >= self.max_retries {
+        if level < 0 || delivery.attempts_used() >= self.max_retries {
             return self.send_dead_letter(delivery).await;
         }
         let level = match level {
-            0 => FIRST_RETRY_LEVEL + delivery.attempts(),
+            BROKERS_CHOICE => FIRST_RETRY_LEVEL + delivery.attempts_used(),
             chosen => chosen,
         };
         self.send_retry(delivery, (property::DELAY, level.to_string()))
@@ -78,8 +109,8 @@ impl<'a> SendBack<'a> {
         self.retry_at_level(delivery, DEAD_LETTER_LEVEL).await
     }
 
-    pub(super) async fn retry_after(&self, delivery: &Delivery, delay: Duration) -> Result<()> {
-        if delivery.attempts() >= self.max_retries {
+    async fn retry_after(&self, delivery: &Delivery, delay: Duration) -> Result<()> {
+        if delivery.attempts_used() >= self.max_retries {
             return self.retry_at_level(delivery, DEAD_LETTER_LEVEL).await;
         }
         // A send-back supports only delay levels, so send a copy with a timer.
@@ -121,7 +152,8 @@ impl<'a> SendBack<'a> {
 
     /// Sends a copy whose retry limit is already reached, so that the broker makes it a dead letter.
     async fn send_dead_letter(&self, delivery: &Delivery) -> Result<()> {
-        self.send_copy(delivery, delivery.attempts(), None).await?;
+        self.send_copy(delivery, delivery.attempts_used(), None)
+            .await?;
         self.membership.report_dead_letter(delivery);
         Ok(())
     }
@@ -176,7 +208,7 @@ impl<'a> SendBack<'a> {
             // property, and needs no check, because the broker lowers a level that is too high.
             delay_level: 0,
             is_timed: delay_property.is_some_and(|(name, _)| name != property::DELAY),
-            reconsume_times: delivery.attempts().saturating_add(1),
+            reconsume_times: delivery.attempts_used().saturating_add(1),
             max_reconsume_times: Some(limit),
             ..Outgoing::default()
         };
@@ -194,14 +226,9 @@ impl<'a> SendBack<'a> {
             let request =
                 outgoing.request(CLIENT_INNER_PRODUCER_GROUP, queue_count_if_created, &queue);
             match self.core.remoting.call(addr, request, TIMEOUT).await {
-                Ok(answer) => match answer.code {
-                    // All of these codes mean that the copy is stored.
-                    response::SUCCESS
-                    | response::FLUSH_DISK_TIMEOUT
-                    | response::FLUSH_SLAVE_TIMEOUT
-                    | response::SLAVE_NOT_AVAILABLE => return Ok(()),
-                    _ => last_error = Error::refused(addr, &answer),
-                },
+                Ok(answer) if answer.code == response::SUCCESS => return Ok(()),
+                // An unconfirmed copy can still be lost, so the original must not be committed.
+                Ok(answer) => last_error = Error::refused(addr, &answer),
                 Err(error) => last_error = error.into(),
             }
         }

@@ -9,7 +9,8 @@
 //! 3. When a queue is assigned, `resolve` chooses between the stored offset and the fallback.
 //!
 //! A stored offset of 0 is ambiguous: a broker also answers 0 for a recently created queue in which the group has
-//! committed nothing.
+//! committed nothing. A consumer that starts at the end asks the broker not to do that. RocketMQ's brokers ignore the
+//! request, so there the group reads such a queue from its beginning.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -22,12 +23,12 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::offset_store::{CommitKind, OFFSET_TIMEOUT, OffsetStore};
-use crate::clock::now_ms;
+use crate::connection::core::Core;
+use crate::connection::queue_offsets::{OffsetSource, QueueEdge};
 use crate::consumer::membership::Membership;
 use crate::consumer::settings::StartFrom;
-use crate::core::Core;
 use crate::error::Result;
-use crate::queue_offsets::OffsetSource;
+use crate::system::clock::now_ms;
 
 /// Limits how long an unresponsive broker can delay consumption from the other brokers.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -103,7 +104,7 @@ impl StartOffsets {
             return;
         };
         let queues = &route.readable;
-        let fallbacks = match settings.from {
+        let fallbacks = match settings.start_from() {
             StartFrom::Beginning => return,
             StartFrom::End => {
                 let by_time = Fallback::Time(now_ms() - CLOCK_MARGIN_MS);
@@ -142,6 +143,25 @@ impl StartOffsets {
         }
     }
 
+    /// The group's offset, or the one at which the broker makes it start. `None` lets the consumer choose.
+    async fn read(&self, queue: &MessageQueue) -> Result<Option<i64>> {
+        let start = match (
+            self.fallbacks.lock().get(queue),
+            self.membership.settings.start_from(),
+        ) {
+            (None, _) => Some(QueueEdge::Beginning),
+            (Some(_), StartFrom::End) => Some(QueueEdge::End),
+            (Some(_), _) => None,
+        };
+        match (&self.store, start) {
+            (OffsetStore::Broker { core, group }, Some(start)) => {
+                core.offset_before_start(start, group, queue, OFFSET_TIMEOUT)
+                    .await
+            }
+            (store, _) => store.read(queue).await,
+        }
+    }
+
     /// Chooses the queue's start offset, and then discards its fallback, which applies only once.
     pub(super) async fn resolve(&self, queue: &MessageQueue) -> Result<StartOffset> {
         // The application may have assigned this queue without subscribing, so its topic may have no fallbacks yet. If
@@ -149,7 +169,7 @@ impl StartOffsets {
         let route = self.membership.core.route(&queue.topic).await;
         self.record_fallbacks_once(&queue.topic).await;
         route?;
-        let start = self.choose(queue, self.store.read(queue).await?).await?;
+        let start = self.choose(queue, self.read(queue).await?).await?;
         self.fallbacks.lock().remove(queue);
         Ok(start)
     }
@@ -196,7 +216,7 @@ impl StartOffsets {
 
     /// `None` if the group has an offset in the queue.
     async fn choose_if_new(&self, queue: &MessageQueue) -> Result<Option<StartOffset>> {
-        match self.store.read(queue).await? {
+        match self.read(queue).await? {
             Some(_) => Ok(None),
             None => self.choose(queue, None).await.map(Some),
         }
@@ -204,7 +224,7 @@ impl StartOffsets {
 
     async fn commit_if_new(&self, queue: &MessageQueue, start: StartOffset) -> Result<()> {
         // Another member may have stored an offset since `start` was chosen, so read again.
-        if self.store.read(queue).await?.is_none() {
+        if self.read(queue).await?.is_none() {
             self.store
                 .write(queue, start.offset(), CommitKind::Confirmed)
                 .await?;
@@ -257,7 +277,7 @@ async fn is_at_added_broker(core: &Arc<Core>, group: &str, queue: &MessageQueue)
     let Ok(route) = core.route(&queue.topic).await else {
         return false;
     };
-    let admin = crate::Admin::new(core.clone());
+    let admin = crate::admin::Admin::new(core.clone());
     for (_, addr) in route
         .each_broker()
         .filter(|(broker, _)| *broker != queue.broker_name)

@@ -2,7 +2,8 @@
 //!
 //! `receive` starts a long poll at every source, and returns with the first messages that arrive. The other polls keep
 //! running, and may bring messages for which no call is waiting. The broker hides these from the whole group, so they
-//! are buffered only briefly for the next call, and then given back.
+//! are buffered only briefly for the next call, and then given back. While jobs are short, `receive` also *fetches
+//! ahead* into that buffer, as far as `Pace` allows.
 //!
 //! The consumer uses its `Inbox` in this order:
 //!
@@ -12,10 +13,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use minimq_protocol::header::MOST_RECEIVED;
 use minimq_protocol::name;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -23,15 +25,17 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::receipt::{Settler, VisibilityChange, is_transient};
-use super::source::{FetchKind, MessageSource, SourceKey, warn_if_return_failed};
+use super::ack_queue::AckQueue;
+use super::pace::Pace;
+use super::receipt::{Settler, SourceKey, VisibilityChange, is_transient};
+use super::source::{FetchKind, MessageSource, warn_if_return_failed};
 use super::taken::Taken;
 use crate::consumer::handler::CANCEL_TIMEOUT;
 use crate::consumer::membership::{Membership, SubscribedTopic};
 use crate::consumer::settings::{MIN_PERIOD, ReceiveSettings, StartFrom};
 use crate::consumer::status::ConsumerState;
 use crate::error::{Error, Result};
-use crate::time_limits::FOREVER;
+use crate::settings::time_limits::FOREVER;
 
 const ERROR_BACKOFF: Duration = Duration::from_millis(500);
 /// How often failing topics and sources are retried in the background.
@@ -47,6 +51,9 @@ const HEAD_START: Duration = Duration::from_millis(100);
 
 pub(in crate::consumer) struct Inbox {
     pub(super) settler: Arc<Settler>,
+    acks: Arc<AckQueue>,
+    /// `receive_for_loop` has returned a trial, whose acknowledgement may still be in `acks`.
+    is_after_trial: AtomicBool,
     receiving: ReceiveSettings,
     state: Mutex<State>,
     state_changed: Notify,
@@ -64,13 +71,15 @@ struct State {
     sources: BTreeMap<SourceKey, SourceEntry>,
     messages: VecDeque<BufferedMessage>,
     /// The sources whose messages were given back, and which are therefore owed a head start.
-    given_back_to: VecDeque<SourceKey>,
+    given_back_to: VecDeque<Arc<SourceKey>>,
 }
 
 struct SourceEntry {
     source: Arc<MessageSource>,
     activity: Activity,
     last_fetch: Option<Instant>,
+    /// The last answer was empty, but a message may still be waiting.
+    is_searching: bool,
     /// A non-transient error, to be returned by the next `receive`.
     error: Option<Error>,
 }
@@ -85,6 +94,15 @@ enum Activity {
     BackingOff,
 }
 
+/// How many messages a `receive` wants.
+#[derive(Clone, Copy)]
+pub(super) struct Demand {
+    /// The most that it returns.
+    pub(super) now: usize,
+    /// How many the application works on at once, or takes with each call.
+    pub(super) width: usize,
+}
+
 struct BufferedMessage {
     message: Taken,
     arrived_at: Instant,
@@ -95,13 +113,18 @@ impl Inbox {
         membership: Arc<Membership>,
         receiving: ReceiveSettings,
     ) -> Arc<Self> {
+        let settler = Arc::new(Settler {
+            membership,
+            held: AtomicUsize::new(0),
+            jobs: TaskTracker::new(),
+            unsettled: Mutex::default(),
+            pace: Mutex::default(),
+            drained: CancellationToken::new(),
+        });
         Arc::new(Self {
-            settler: Arc::new(Settler {
-                membership,
-                held: AtomicUsize::new(0),
-                unsettled: Mutex::default(),
-                drained: CancellationToken::new(),
-            }),
+            acks: AckQueue::new(settler.clone()),
+            settler,
+            is_after_trial: AtomicBool::new(false),
             receiving,
             state: Mutex::default(),
             state_changed: Notify::new(),
@@ -176,7 +199,7 @@ impl Inbox {
             // The configured start applies only to a topic's initial sources. Later sources, and the retry topic, are
             // read from the beginning, so that no message is missed.
             let from = if is_new && !topic.name().starts_with(name::RETRY_PREFIX) {
-                settings.from
+                settings.start_from()
             } else {
                 StartFrom::Beginning
             };
@@ -198,13 +221,14 @@ impl Inbox {
                 };
                 let mut entry = previous.remove(&key).unwrap_or_else(|| SourceEntry {
                     source: MessageSource::new(
-                        self.settler.clone(),
+                        self.acks.clone(),
                         self.receiving,
                         key.clone(),
                         from,
                     ),
                     activity: Activity::Idle,
                     last_fetch: None,
+                    is_searching: false,
                     error: None,
                 });
                 // Test a new or failing source with a request for no messages, which also makes the broker store a new
@@ -218,11 +242,47 @@ impl Inbox {
         }
     }
 
-    /// Returns up to `max` messages, or an empty list if none arrives within `wait`. A transient error is returned only
-    /// after `wait`, and only if no source works.
-    pub(in crate::consumer) async fn receive(
+    /// [`Self::receive`] for an application that finishes the messages of one call before it makes the next.
+    pub(in crate::consumer) async fn receive_for_loop(
         self: &Arc<Self>,
         max: usize,
+        wait: Duration,
+    ) -> Result<Vec<Taken>> {
+        if self.is_after_trial.load(Ordering::Relaxed) {
+            self.confirm_finished().await;
+            self.is_after_trial.store(false, Ordering::Relaxed);
+        }
+        let demand = Demand {
+            now: max,
+            width: max.min(MOST_RECEIVED as usize),
+        };
+        let mut messages = self.receive(demand, wait).await?;
+        if let Some(trial) = messages.pop_if(|message| message.is_trial) {
+            self.confirm_finished().await;
+            messages.push(Box::pin(trial.begin_trial()).await);
+            self.is_after_trial.store(true, Ordering::Relaxed);
+        }
+        messages.iter_mut().for_each(Taken::mark_seen);
+        Ok(messages)
+    }
+
+    /// Call this before a trial, which may kill the process and so repeat the finished jobs. Call it after a trial too:
+    /// until its acknowledgement is stored, the broker blames the message for whatever kills the process.
+    pub(super) async fn confirm_finished(&self) {
+        // One broker that hangs must not stop the messages of the others.
+        _ = timeout(ANSWER_TIMEOUT, self.flush()).await;
+    }
+
+    /// Waits until the acknowledgements of all finished messages are confirmed, or reported as lost.
+    pub(in crate::consumer) async fn flush(&self) {
+        self.acks.flush().await;
+    }
+
+    /// Returns the messages that are wanted now, or a single one for a trial. The list is empty if `wait` is over and no
+    /// source is still searching. A transient error is returned only after `wait`, and only if no source works.
+    pub(super) async fn receive(
+        self: &Arc<Self>,
+        demand: Demand,
         wait: Duration,
     ) -> Result<Vec<Taken>> {
         let Membership {
@@ -230,17 +290,25 @@ impl Inbox {
         } = self.membership();
         let started = Instant::now();
         let deadline = started + wait.min(FOREVER);
-        self.give_head_start(max).await;
+        self.give_head_start(demand).await;
         loop {
             let changed = self.state_changed.notified();
-            if stopping.is_cancelled() {
-                return Err(Error::Closed);
-            }
+            self.membership().check_running()?;
             let now = Instant::now();
             let wake_at = {
                 let state = &mut *self.state.lock();
-                let messages = self.take_buffered(state, max, now);
-                if !messages.is_empty() {
+                // The time until which a broker may hold a poll.
+                let until = deadline.clamp(now, now + settings.pull_hold.max(MIN_PERIOD));
+                let ahead = self.messages_ahead(demand);
+                let messages = self.take_buffered(state, demand.now, now);
+                if let Some(first) = messages.first() {
+                    // A trial takes too long for messages to wait behind it.
+                    if state.messages.len() < ahead && !first.is_trial {
+                        let kind = self.fetch_kind(state, 0, ahead, until);
+                        for entry in state.sources.values_mut() {
+                            self.fetch_if_idle(entry, kind);
+                        }
+                    }
                     return Ok(messages);
                 }
                 if let Some(error) = state
@@ -250,15 +318,12 @@ impl Inbox {
                 {
                     return Err(error);
                 }
-                // The time until which a broker may hold the poll.
-                let until = deadline.clamp(now, now + settings.pull_hold.max(MIN_PERIOD));
+                let kind = self.fetch_kind(state, demand.now, ahead, until);
                 // Even a call that does not wait asks each source once.
-                for entry in state
-                    .sources
-                    .values_mut()
-                    .filter(|entry| now < deadline || entry.last_fetch < Some(started))
-                {
-                    self.fetch_if_idle(entry, FetchKind::Messages { max, until });
+                for entry in state.sources.values_mut().filter(|entry| {
+                    now < deadline || entry.last_fetch < Some(started) || entry.is_searching
+                }) {
+                    self.fetch_if_idle(entry, kind);
                 }
                 // After the deadline, the answers to polls that have just ended may still be on their way, as they
                 // always are if `wait` is zero. Wait for those answers, but not for polls that a broker may hold
@@ -278,6 +343,34 @@ impl Inbox {
         }
     }
 
+    fn messages_ahead(&self, demand: Demand) -> usize {
+        let Membership {
+            budget, settings, ..
+        } = self.membership();
+        let ahead = self
+            .settler
+            .pace
+            .lock()
+            .messages_ahead(demand.width, budget.available());
+        ahead.min(settings.pull_batch() as usize)
+    }
+
+    /// Any source may have to supply all that is `needed` now. The sources share what is fetched `ahead`.
+    fn fetch_kind(&self, state: &State, needed: usize, ahead: usize, until: Instant) -> FetchKind {
+        let sources = state
+            .sources
+            .keys()
+            .filter(|key| !key.topic.starts_with(name::RETRY_PREFIX))
+            .count();
+        FetchKind::Messages {
+            max: needed
+                .min(MOST_RECEIVED as usize)
+                .max(ahead.div_ceil(sources.max(1))),
+            until,
+            announces_trials: self.receiving.auto_renew || sources > 1 || ahead > 0,
+        }
+    }
+
     fn take_buffered(&self, state: &mut State, max: usize, now: Instant) -> Vec<Taken> {
         // Skip messages whose invisible time has expired. They are normally given back long before that, but the
         // application may have blocked the thread on which `give_back_later` runs.
@@ -287,6 +380,12 @@ impl Inbox {
         };
         let first_fresh = state.messages.partition_point(is_stale);
         let end = state.messages.len().min(first_fresh.saturating_add(max));
+        let mut fresh = state.messages.range(first_fresh..end);
+        let end = match fresh.position(|buffered| buffered.message.is_trial) {
+            Some(0) => first_fresh + 1,
+            Some(before_trial) => first_fresh + before_trial,
+            None => end,
+        };
         state
             .messages
             .drain(first_fresh..end)
@@ -302,27 +401,22 @@ impl Inbox {
         }
     }
 
-    async fn give_head_start(self: &Arc<Self>, max: usize) {
+    async fn give_head_start(self: &Arc<Self>, demand: Demand) {
         let changed = self.state_changed.notified();
         {
             let state = &mut *self.state.lock();
             if !state.messages.is_empty() {
                 return;
             }
+            let kind = self.fetch_kind(state, demand.now, 0, Instant::now());
             let entry = state
                 .given_back_to
                 .pop_front()
-                .and_then(|key| state.sources.get_mut(&key));
+                .and_then(|key| state.sources.get_mut(&*key));
             let Some(entry) = entry.filter(|entry| entry.activity == Activity::Idle) else {
                 return;
             };
-            self.fetch_if_idle(
-                entry,
-                FetchKind::Messages {
-                    max,
-                    until: Instant::now(),
-                },
-            );
+            self.fetch_if_idle(entry, kind);
         }
         _ = timeout(HEAD_START, changed).await;
     }
@@ -364,6 +458,7 @@ impl Inbox {
         };
         self.update(&source, |entry| {
             entry.activity = Activity::Idle;
+            entry.is_searching = answer.is_searching;
             entry.error = None;
         });
         tokio::join!(source.settle_skipped(answer.skipped), async {
@@ -382,6 +477,7 @@ impl Inbox {
         let fails_receive = !is_transient(&error) && !topic.starts_with(name::RETRY_PREFIX);
         self.update(source, |entry| {
             entry.activity = Activity::BackingOff;
+            entry.is_searching = false;
             entry.error = fails_receive.then_some(error);
         });
         stopping
@@ -398,7 +494,7 @@ impl Inbox {
             .state
             .lock()
             .sources
-            .get_mut(&source.key)
+            .get_mut(&*source.key)
             .filter(|entry| Arc::ptr_eq(&entry.source, source))
         {
             update(entry);
@@ -421,16 +517,15 @@ impl Inbox {
                 .messages
                 .pop_front_if(|buffered| buffered.arrived_at <= cutoff)
             {
-                let queue = message.queue();
-                let key = SourceKey {
-                    topic: queue.topic.clone(),
-                    broker_name: queue.broker_name.clone(),
-                };
-                if !state.given_back_to.contains(&key) {
-                    state.given_back_to.push_back(key);
+                if !state.given_back_to.contains(&message.source) {
+                    state.given_back_to.push_back(message.source.clone());
                 }
                 unclaimed.push(message);
             }
+        }
+        if !unclaimed.is_empty() {
+            // The jobs have become slower than they were measured, and a slow one counts only when it ends.
+            *self.settler.pace.lock() = Pace::default();
         }
         warn_if_return_failed(
             join_all(
@@ -451,7 +546,7 @@ impl Inbox {
     /// The lag of the whole group. `None` unless every broker has reported its part of the lag.
     pub(in crate::consumer) async fn lag(&self) -> Option<u64> {
         let Membership { core, group, .. } = self.membership();
-        let queues = crate::Admin::new(core.clone())
+        let queues = crate::admin::Admin::new(core.clone())
             .received_queues(group)
             .await
             .ok()?;
@@ -481,10 +576,12 @@ impl Inbox {
             group, settings, ..
         } = self.membership();
         self.handlers.close();
-        if timeout(settings.drain(), self.handlers.wait())
-            .await
-            .is_err()
-        {
+        self.settler.jobs.close();
+        let finished = async {
+            self.handlers.wait().await;
+            self.settler.jobs.wait().await;
+        };
+        if timeout(settings.drain(), finished).await.is_err() {
             let time = settings.drain();
             tracing::warn!(
                 group,
@@ -497,6 +594,8 @@ impl Inbox {
             self.handlers.wait(),
         )
         .await;
+        // No request is repeated any more, so this ends.
+        self.flush().await;
     }
 
     /// Waits a limited time for the `fetch` tasks, which give back the messages that no call has taken. Call this after

@@ -1,7 +1,9 @@
 //! Receive mode. Begin reading at `inbox`, which passes the messages of all sources to the waiting callers.
 
+mod ack_queue;
 mod handle_each;
 mod inbox;
+mod pace;
 mod receipt;
 mod source;
 mod stall;

@@ -10,27 +10,36 @@ use minimq_protocol::Command;
 use minimq_protocol::body::{BatchAck, BatchAckRequest, MessageQueue};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
-    AckMessageRequest, LAST_ERROR, PopMessageResponse, ReceiptHandle, STALE, error_text,
+    AckMessageRequest, BEGIN_TRIAL, LAST_ERROR, PopMessageResponse, ReceiptHandle, STALE,
+    error_text,
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
+use super::pace::Pace;
 use super::unsettled::UnsettledMessages;
-use crate::Delivery;
 use crate::consumer::membership::Membership;
 use crate::consumer::settings::MAX_INVISIBLE;
-use crate::effects::SideEffects;
+use crate::error::effects::SideEffects;
 use crate::error::{Error, Result};
-use crate::timers::ms_text;
+use crate::message::delivery::Delivery;
+use crate::message::job::Job;
+use crate::system::clock::ms_text;
 
 /// How long a request is repeated while its broker has no master. An election takes some seconds.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
-/// Identifies one delivery. The fields are ordered so that sorting brings together the receipts that fit into one
-/// `BatchAck`.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+/// A *source* is one topic at one broker set.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SourceKey {
+    pub(super) topic: String,
+    pub(super) broker_name: String,
+}
+
+/// Identifies one delivery.
 pub(super) struct Receipt {
     pub(super) queue: Arc<MessageQueue>,
     /// When the broker handed out the message, in ms.
@@ -38,9 +47,32 @@ pub(super) struct Receipt {
     /// A check value from the broker, which must be echoed. It travels in RocketMQ's field `revive_qid`.
     pub(super) checksum: i32,
     pub(super) offset: i64,
+    /// Ends when the message is settled.
+    pub(super) job: Job,
 }
 
 impl Receipt {
+    /// Returns a copy that takes over the job, to settle the message in the background.
+    pub(super) fn hand_over(&self) -> Self {
+        Self {
+            queue: self.queue.clone(),
+            job: self.job.hand_over(),
+            ..*self
+        }
+    }
+
+    /// Sorting by this brings together the receipts that fit into one `BatchAck`.
+    fn sort_key(&self) -> (&MessageQueue, i64, i32, i64) {
+        (&self.queue, self.pop_time, self.checksum, self.offset)
+    }
+
+    /// After any other error the message is still the application's, to settle again or to drop.
+    fn end_job_if_settled<T>(&self, result: &Result<T>) {
+        if matches!(result, Ok(_) | Err(Error::StaleReceipt { .. })) {
+            self.job.end();
+        }
+    }
+
     fn fits_same_batch_ack(&self, other: &Self) -> bool {
         self.queue == other.queue
             && self.pop_time == other.pop_time
@@ -59,6 +91,8 @@ pub(super) enum VisibilityChange {
     Reject,
     /// Redeliver at once, without counting an attempt.
     GiveBack,
+    /// Blame this message if the consumer dies or hangs.
+    BeginTrial,
 }
 
 /// Shared by every `Taken` of a consumer.
@@ -66,20 +100,42 @@ pub(super) struct Settler {
     pub(super) membership: Arc<Membership>,
     /// How many received messages this consumer or the application still holds.
     pub(super) held: AtomicUsize,
+    /// Has a `Job` for each of those messages that is not settled.
+    pub(super) jobs: TaskTracker,
     /// Tracked to detect stalled queues.
     pub(super) unsettled: Mutex<UnsettledMessages>,
-    /// Cancelled when a stopping consumer has finished waiting for its handlers. From then on no request is retried,
+    /// Measured on the messages that are settled in the background. Others wait for the brokers anyway.
+    pub(super) pace: Mutex<Pace>,
+    /// Cancelled when a stopping consumer has finished waiting for its jobs. From then on no request is retried,
     /// and no handler runs.
     pub(super) drained: CancellationToken,
 }
 
 impl Settler {
+    /// Settles a message for an application that does not wait for the result. If that fails for good, a lost commit is
+    /// reported, and the broker redelivers the message.
+    pub(super) async fn settle_or_report<F>(&self, receipt: &Receipt, settle: impl Fn() -> F)
+    where
+        F: Future<Output = Result<()>>,
+    {
+        let Membership {
+            stopping, health, ..
+        } = &*self.membership;
+        while let Err(error) = settle().await {
+            // Retry a transient error. Giving up would strand the message: the broker may keep extending its invisible
+            // time, so no other consumer would get it.
+            if !is_transient(&error) || stopping.is_cancelled() {
+                return health.report_lost_commit(&receipt.queue, receipt.offset, error);
+            }
+        }
+    }
+
     /// Sends one request to each broker.
     pub(super) async fn acknowledge(&self, mut receipts: Vec<&Receipt>) -> Result<()> {
         for receipt in &receipts {
             self.unsettled.lock().forget(&receipt.queue, receipt.offset);
         }
-        receipts.sort_unstable();
+        receipts.sort_unstable_by(|a, b| a.sort_key().cmp(&b.sort_key()));
         let mut by_broker = BTreeMap::<&str, Vec<BatchAck>>::new();
         for batch in receipts.chunk_by(|a, b| a.fits_same_batch_ack(b)) {
             let Receipt {
@@ -105,7 +161,7 @@ impl Settler {
                 .or_default()
                 .push(batch_ack);
         }
-        let mut requests = Vec::new();
+        let (receipts, mut requests) = (&receipts, Vec::new());
         for (broker_name, acks) in by_broker {
             let body = BatchAckRequest {
                 broker_name: broker_name.to_owned(),
@@ -114,9 +170,17 @@ impl Settler {
             requests.push(Box::pin(async move {
                 let request =
                     Command::request(request::BATCH_ACK_MESSAGE).with_body(body.to_wire());
-                self.send(&body.acks[0].topic, &body.broker_name, request)
-                    .await
-                    .map(drop)
+                let effects = &mut SideEffects::None;
+                let result = self
+                    .send(&body.acks[0].topic, &body.broker_name, request, effects)
+                    .await;
+                for receipt in receipts
+                    .iter()
+                    .filter(|receipt| receipt.queue.broker_name == body.broker_name)
+                {
+                    receipt.end_job_if_settled(&result);
+                }
+                result.map(drop)
             }));
         }
         let results = join_all(requests).await;
@@ -153,7 +217,9 @@ impl Settler {
             }
             VisibilityChange::Extend(time) | VisibilityChange::RetryAfter(time) => ms_text(time),
             // -1 leaves the time to the broker, and 0 makes the message visible at once.
-            VisibilityChange::Retry | VisibilityChange::Reject => "-1".to_owned(),
+            VisibilityChange::Retry | VisibilityChange::Reject | VisibilityChange::BeginTrial => {
+                "-1".to_owned()
+            }
             VisibilityChange::GiveBack => "0".to_owned(),
         };
         let error = delivery.and_then(Delivery::error_to_report);
@@ -181,6 +247,7 @@ impl Settler {
                 request.with_ext("outcome", "retry")
             }
             VisibilityChange::Reject => request.with_ext("outcome", "reject"),
+            VisibilityChange::BeginTrial => request.with_ext("outcome", BEGIN_TRIAL),
             // `suspend` keeps the broker from counting the delivery as an attempt.
             VisibilityChange::GiveBack => request.with_ext("suspend", "true"),
         };
@@ -197,7 +264,29 @@ impl Settler {
         if is_failure {
             stats.record_failure(&queue.topic, Duration::ZERO);
         }
-        let answer = self.send(&queue.topic, &queue.broker_name, request).await?;
+        let mut effects = SideEffects::None;
+        let result = self
+            .send(&queue.topic, &queue.broker_name, request, &mut effects)
+            .await;
+        if !matches!(
+            change,
+            VisibilityChange::Extend(_) | VisibilityChange::BeginTrial
+        ) {
+            receipt.end_job_if_settled(&result);
+        }
+        let answer = match result {
+            // A try whose answer was lost has ended the receipt. Or else the message was redelivered, as a retry wants.
+            Err(Error::StaleReceipt { .. })
+                if effects == SideEffects::Possible
+                    && matches!(
+                        change,
+                        VisibilityChange::Retry | VisibilityChange::RetryAfter(_)
+                    ) =>
+            {
+                return Ok(());
+            }
+            answer => answer?,
+        };
         if let Some(delivery) = delivery.filter(|_| is_failure && shows_no_redelivery(&answer)) {
             self.membership.report_dead_letter(delivery);
         }
@@ -208,7 +297,7 @@ impl Settler {
         let (queue, offset) = (&receipt.queue, receipt.offset);
         let mut unsettled = self.unsettled.lock();
         match change {
-            VisibilityChange::Extend(_) => {}
+            VisibilityChange::Extend(_) | VisibilityChange::BeginTrial => {}
             VisibilityChange::Retry | VisibilityChange::RetryAfter(_) => {
                 unsettled.record_failed(queue, offset, error)
             }
@@ -218,18 +307,23 @@ impl Settler {
     }
 
     /// Retries transient errors for up to `FAILOVER_TIMEOUT`. Fails with `StaleReceipt` if a receipt does not belong to
-    /// its message's current delivery.
-    async fn send(&self, topic: &str, broker_name: &str, request: Command) -> Result<Command> {
+    /// its message's current delivery. `effects` records the tries before the last one.
+    async fn send(
+        &self,
+        topic: &str,
+        broker_name: &str,
+        request: Command,
+        effects: &mut SideEffects,
+    ) -> Result<Command> {
         let core = &self.membership.core;
         let started = Instant::now();
-        let mut effects = SideEffects::None;
         loop {
             let attempt = async {
                 let addr = core.master(topic, broker_name).await?;
                 core.call(&addr, request.clone(), core.settings.request_timeout)
                     .await
             };
-            match effects.track(attempt.await) {
+            match attempt.await.map_err(|error| effects.wrap_error(error)) {
                 Ok(answer) if answer.ext.contains(STALE) => {
                     return Err(Error::StaleReceipt {
                         reason: answer.remark().to_owned(),
@@ -246,6 +340,7 @@ impl Settler {
                         && started.elapsed() < FAILOVER_TIMEOUT
                         && !self.drained.is_cancelled() =>
                 {
+                    effects.record::<()>(&Err(error));
                     tokio::join!(
                         core.refresh_route_after_error(topic),
                         tokio::time::sleep(RETRY_BACKOFF)
@@ -277,6 +372,7 @@ pub(super) fn is_transient(error: &Error) -> bool {
                 | Error::NameServers { .. }
                 | Error::BrokerNotFound { .. }
                 | Error::TopicNotFound { .. }
+                | Error::RoutePending { .. }
                 | Error::NoQueue { .. }
         )
 }

@@ -12,34 +12,32 @@ use futures_util::future::{join_all, try_join_all};
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
-    BEGIN_ONLY, MOST_RECEIVED, POLLING_FULL, POLLING_TIMEOUT, PopMessageRequest, PopMessageResponse,
+    ANNOUNCES_TRIALS, BEGIN_ONLY, FETCH_AHEAD, MOST_FETCHED_AHEAD, MOST_RECEIVED, POLLING_FULL,
+    POLLING_TIMEOUT, PopMessageRequest, PopMessageResponse, TRIAL,
 };
-use minimq_protocol::internal::QUEUE_ENDS_FIELD;
+use minimq_protocol::internal::{QUEUE_ENDS_FIELD, STRICT_END_FIELD};
 use minimq_protocol::message::split_records;
+use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{Command, sys_flag};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::receipt::{Receipt, Settler, VisibilityChange};
+use super::ack_queue::AckQueue;
+use super::receipt::{Receipt, SourceKey, VisibilityChange};
 use super::taken::Taken;
-use crate::Delivery;
-use crate::clock::now_ms;
+use crate::connection::queue_offsets;
 use crate::consumer::health::HealthIndicator;
 use crate::consumer::liveness::LongPoll;
 use crate::consumer::membership::Membership;
 use crate::consumer::settings::{ReceiveSettings, StartFrom};
 use crate::consumer::status::ConsumerPart;
-use crate::core::header_of;
-use crate::delivery::Recipient;
+use crate::error::answers::header_of;
 use crate::error::{Error, Result};
-use crate::filter::Subscription;
-use crate::queue_offsets;
-
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct SourceKey {
-    pub(super) topic: String,
-    pub(super) broker_name: String,
-}
+use crate::message::delivery::Delivery;
+use crate::message::delivery::Recipient;
+use crate::message::filter::Subscription;
+use crate::message::job::Job;
+use crate::system::clock::now_ms;
 
 #[derive(Clone, Copy)]
 pub(super) enum FetchKind {
@@ -50,13 +48,15 @@ pub(super) enum FetchKind {
         max: usize,
         /// The broker may hold the request until this time.
         until: Instant,
+        /// Whether the consumer may work on other messages beside those of this answer.
+        announces_trials: bool,
     },
 }
 
 pub(super) struct MessageSource {
-    pub(super) key: SourceKey,
+    pub(super) key: Arc<SourceKey>,
     pub(super) health: HealthIndicator,
-    settler: Arc<Settler>,
+    acks: Arc<AckQueue>,
     receiving: ReceiveSettings,
     /// Whether a new group may still start at the queues' ends. Cleared by the first lookup of the ends, or by
     /// `cancel_start_at_end`.
@@ -70,6 +70,8 @@ pub(super) struct MessageSource {
 pub(super) struct FetchedMessages {
     pub(super) messages: Vec<Taken>,
     pub(super) skipped: Vec<SkippedMessage>,
+    /// The answer has no message for the application, but one may still be waiting.
+    pub(super) is_searching: bool,
 }
 
 /// A message that the application does not get.
@@ -85,19 +87,20 @@ pub(super) enum SkippedMessage {
 
 impl MessageSource {
     pub(super) fn new(
-        settler: Arc<Settler>,
+        acks: Arc<AckQueue>,
         receiving: ReceiveSettings,
         key: SourceKey,
         from: StartFrom,
     ) -> Arc<Self> {
         let SourceKey { topic, broker_name } = key.clone();
         Arc::new(Self {
-            key,
-            health: settler
+            key: Arc::new(key),
+            health: acks
+                .settler
                 .membership
                 .health
                 .indicator(ConsumerPart::Broker { topic, broker_name }),
-            settler,
+            acks,
             receiving,
             begins_at_end: AtomicBool::new(from == StartFrom::End),
             unanswered_attempt_id: Mutex::default(),
@@ -113,8 +116,8 @@ impl MessageSource {
     /// The queues' end offsets at the consumer's start, formatted for [`QUEUE_ENDS_FIELD`]. `None` makes a new group
     /// read from the beginning.
     async fn ends_at_start(&self) -> Result<Option<String>> {
-        let core = &self.settler.membership.core;
-        let SourceKey { topic, broker_name } = &self.key;
+        let core = &self.acks.settler.membership.core;
+        let SourceKey { topic, broker_name } = &*self.key;
         if !self.begins_at_end.load(Ordering::Relaxed) {
             return Ok(None);
         }
@@ -141,9 +144,12 @@ impl MessageSource {
     /// Sends one request. Stopping the consumer does not cancel it, because the messages of a discarded answer would
     /// stay hidden. Instead, the broker ends the request when this member leaves the group.
     pub(super) async fn fetch(&self, kind: FetchKind) -> Result<FetchedMessages> {
-        let membership = &*self.settler.membership;
+        let membership = &*self.acks.settler.membership;
         let Membership { core, stopping, .. } = membership;
-        let SourceKey { topic, broker_name } = &self.key;
+        let SourceKey { topic, broker_name } = &*self.key;
+        stopping
+            .run_until_cancelled(self.acks.wait_for_room(&self.key))
+            .await;
         let ends = self.ends_at_start().await?;
         let addr = core.master(topic, broker_name).await?;
         let Some(subscription) = membership
@@ -155,7 +161,7 @@ impl MessageSource {
         let started = Instant::now();
         let (max, until) = match kind {
             FetchKind::BeginOnly => (1, started),
-            FetchKind::Messages { max, until } => (max, until),
+            FetchKind::Messages { max, until, .. } => (max, until),
         };
         let poll_time = until.saturating_duration_since(started);
         let attempt_id = self
@@ -182,11 +188,22 @@ impl MessageSource {
             max_reconsume_times: membership.settings.max_retries,
         };
         let mut request = Command::request_with(request::POP_MESSAGE, &header);
-        if matches!(kind, FetchKind::BeginOnly) {
-            request = request.with_ext(BEGIN_ONLY, "true");
+        match kind {
+            FetchKind::BeginOnly => request = request.with_ext(BEGIN_ONLY, "true"),
+            FetchKind::Messages {
+                announces_trials: true,
+                ..
+            } => request = request.with_ext(ANNOUNCES_TRIALS, "true"),
+            FetchKind::Messages { .. } => {}
+        }
+        if max > MOST_RECEIVED as usize {
+            let max = max.min(MOST_FETCHED_AHEAD as usize);
+            request = request.with_ext(FETCH_AHEAD, &max.to_string());
         }
         if let Some(ends) = &ends {
-            request = request.with_ext(QUEUE_ENDS_FIELD, ends);
+            request = request
+                .with_ext(QUEUE_ENDS_FIELD, ends)
+                .with_ext(STRICT_END_FIELD, "true");
         }
         let poll = LongPoll {
             addr: &addr,
@@ -206,7 +223,10 @@ impl MessageSource {
         };
         let unpacked = match answer.code {
             response::SUCCESS => self.unpack(&addr, &answer, &subscription)?,
-            POLLING_TIMEOUT => FetchedMessages::default(),
+            POLLING_TIMEOUT => FetchedMessages {
+                is_searching: RefusalKind::of(&answer) == Some(RefusalKind::Searching),
+                ..FetchedMessages::default()
+            },
             POLLING_FULL => {
                 return Err(Error::ReceiveLimit {
                     reason: answer.remark().to_owned(),
@@ -236,7 +256,7 @@ impl MessageSource {
             group,
             budget,
             ..
-        } = &*self.settler.membership;
+        } = &*self.acks.settler.membership;
         let header: PopMessageResponse<'_> = header_of(addr, answer)?;
         let recipient = Recipient::new(&core.settings, group);
         let mut unpacked = FetchedMessages::default();
@@ -257,6 +277,7 @@ impl MessageSource {
                 pop_time: header.pop_time,
                 checksum: header.revive_qid,
                 offset: record.queue_offset(),
+                job: Job::begin(&self.acks.settler.jobs),
             };
             // Only decompression takes additional memory, since uncompressed bodies share the answer's buffer. The
             // first message is always accepted, because the budget had room when it was requested.
@@ -282,9 +303,13 @@ impl MessageSource {
                 };
                 match body {
                     Ok(body) => unpacked.messages.push(Taken::new(
-                        self.settler.clone(),
-                        with_body(body).for_recipient(&recipient),
+                        self.acks.clone(),
+                        self.key.clone(),
+                        with_body(body)
+                            .for_recipient(&recipient)
+                            .in_order(header.in_order == Some(true)),
                         receipt,
+                        answer.ext.contains(TRIAL),
                     )),
                     Err(error) => {
                         tracing::error!(%queue, %error, "a message cannot be read");
@@ -298,6 +323,7 @@ impl MessageSource {
                 }
             }
         }
+        unpacked.is_searching = unpacked.messages.is_empty() && !unpacked.skipped.is_empty();
         Ok(unpacked)
     }
 
@@ -305,15 +331,17 @@ impl MessageSource {
         let requests = skipped.into_iter().map(|message| async move {
             match message {
                 SkippedMessage::TagMismatch(receipt) => {
-                    self.settler.acknowledge(vec![&receipt]).await
+                    self.acks.settler.acknowledge(vec![&receipt]).await
                 }
                 SkippedMessage::Unreadable(receipt, delivery) => {
-                    self.settler
+                    self.acks
+                        .settler
                         .change(&receipt, VisibilityChange::Retry, Some(&delivery))
                         .await
                 }
                 SkippedMessage::OverBudget(receipt) => {
-                    self.settler
+                    self.acks
+                        .settler
                         .change(&receipt, VisibilityChange::GiveBack, None)
                         .await
                 }

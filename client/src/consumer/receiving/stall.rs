@@ -10,17 +10,17 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use minimq_protocol::Command;
-use minimq_protocol::body::{FullGroup, ReceivedQueue};
+use minimq_protocol::body::{ReceivedQueue, SubscriptionGroupConfig};
 use minimq_protocol::code::request;
 use minimq_protocol::header::GetSubscriptionGroupConfigRequest;
 use minimq_protocol::json;
 
 use super::inbox::Inbox;
 use super::unsettled::QueueProgress;
-use crate::Admin;
+use crate::admin::Admin;
 use crate::consumer::membership::Membership;
 use crate::consumer::status::ConsumerPart;
-use crate::core::body_of;
+use crate::error::answers::body_of;
 use crate::error::{Error, Result};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -62,7 +62,9 @@ pub(in crate::consumer) async fn report_stalls(inbox: Arc<Inbox>) {
                 .find(|queue_state| queue_state.queue == *queue);
             let progress = QueueProgress {
                 oldest_offset: queue_state.map(|queue_state| queue_state.oldest_offset),
-                is_ordered: asks_for_order || group.is_ordered,
+                is_ordered: asks_for_order
+                    || group.is_ordered
+                    || queue_state.is_some_and(|queue_state| queue_state.oldest_is_ordered),
             };
             let Some(error) = unsettled.lock().find_stall(&queue, &progress) else {
                 continue;
@@ -91,9 +93,9 @@ async fn fetch_group_state(membership: &Membership, broker_name: &str) -> Result
     let answer = core
         .call(&addr, request, core.settings.request_timeout)
         .await?;
-    let settings: FullGroup = body_of(&addr, &answer, json::decode)?;
+    let settings: SubscriptionGroupConfig = body_of(&addr, &answer, json::decode)?;
     Ok(GroupAtBroker {
         queues,
-        is_ordered: settings.extras.consume_message_orderly == Some(true),
+        is_ordered: settings.consume_message_orderly == Some(true),
     })
 }

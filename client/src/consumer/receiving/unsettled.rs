@@ -32,8 +32,6 @@ struct Entry {
 enum DeliveryState {
     /// The application holds the message. `pop_time` distinguishes this delivery from others of the same message.
     Held { pop_time: i64 },
-    /// The application has dropped the message without acknowledging or returning it, so the broker still hides it.
-    Dropped,
     /// The message was returned to the broker, which will redeliver it to any member.
     Returned,
 }
@@ -75,11 +73,8 @@ impl Entry {
                 .unwrap_or("the application gave no reason");
             return Some(format!("it has failed {} times: {error}", self.failures));
         }
-        let reason = match self.state {
-            DeliveryState::Dropped => "the application has dropped it without ack, retry or reject",
-            _ => "the application has not finished it",
-        };
-        self.is_overdue().then(|| reason.to_owned())
+        self.is_overdue()
+            .then(|| "the application has not finished it".to_owned())
     }
 }
 
@@ -133,7 +128,8 @@ impl UnsettledMessages {
         if let Some(entry) = self.entry(queue, offset)
             && entry.state == (DeliveryState::Held { pop_time })
         {
-            entry.state = DeliveryState::Dropped;
+            entry.failures = entry.failures.saturating_add(1);
+            self.record_returned(queue, offset);
         }
     }
 
