@@ -11,7 +11,7 @@ use minimq_common::config::Config;
 use minimq_common::grpc::{PROXY_STARTED, ProxyMode, ProxyOptions, with_long_options};
 use minimq_common::internal::AccessAddress;
 use minimq_common::shutdown::Shutdown;
-use minimq_common::{logging, program, ready};
+use minimq_common::{listen, logging, program, ready};
 use minimq_remoting::cannot_listen;
 
 use crate::config::ProxyConfig;
@@ -113,6 +113,7 @@ fn start(arguments: &Arguments, file: JsonFile, host: &Host) -> Outcome {
     if has_printed_config {
         return Ok(());
     }
+    listen::explain(&config);
     if *test {
         return Ok(options.test(&config, || stringify_error(check(&config.get())))?);
     }
@@ -137,7 +138,7 @@ pub fn check(settings: &ProxyConfig) -> Outcome {
         .map_or(Ok(()), program::check_folder)?;
     settings.tls().check()?;
     settings.client_tls().check()?;
-    let addr = settings.listen_addr()?;
+    let addr = settings.listen_addr();
     Ok(program::check_address(addr).map_err(|error| cannot_listen(&addr, &error))?)
 }
 

@@ -7,6 +7,7 @@ use minimq_common::clock::Clock;
 use minimq_common::config::{Config, ConfigError, Invalid, Sources, Value};
 use minimq_common::grpc::GrpcKeys;
 use minimq_common::internal::AccessAddress;
+use minimq_common::listen::{LOOPBACK, Listens, host_of};
 use minimq_common::logging::LogConfig;
 use minimq_common::monitoring::MonitoringKeys;
 use minimq_common::{names, tls};
@@ -17,8 +18,8 @@ minimq_common::config! {
     pub struct ProxyConfig {
         /// Name servers, host:port separated by ;. Default: the variable NAMESRV_ADDR.
         namesrv_addr: Option<String> = None, "namesrvAddr", important;
-        /// Address to listen on.
-        bind_address: String = "0.0.0.0".into(), "bindAddress", important;
+        /// Address to listen on. The default is all addresses if remotingAccessAddr names an address other than loopback.
+        bind_address: IpAddr = LOOPBACK, "bindAddress", important, derived(Listens::default_bind_ip);
         /// Largest body of a message. Unless this is set, the proxy follows the brokers.
         max_message_size: usize = 4_194_304, "maxMessageSize", important, range(1..=16_000_000);
         /// The cluster in which topics are created on first use. Default: DefaultCluster, or else the first one that
@@ -36,8 +37,8 @@ minimq_common::config! {
 
         /// TLS on the port: disabled, permissive or enforcing.
         tls_mode: String = "permissive".into(), "tls.server.mode";
-        /// Whether the proxy makes a certificate at each start. With tls.server.certPath the default is false.
-        tls_test_mode: bool = true, "tls.test.mode.enable", derived(|c| c.tls_cert.is_none());
+        /// Whether the proxy makes a certificate at each start. Default: true, unless tls.server.certPath is set.
+        tls_test_mode: Option<bool> = None, "tls.test.mode.enable";
         /// Certificate chain, PEM.
         tls_cert: Option<PathBuf> = None, "tls.server.certPath";
         /// Its private key, PEM.
@@ -63,6 +64,27 @@ minimq_common::config! {
     }
 }
 
+impl Listens for ProxyConfig {
+    const HOW_TO_OPEN: &'static str = "give the brokers users, and set bindAddress=0.0.0.0";
+
+    fn bind_ip(&self) -> IpAddr {
+        self.bind_address
+    }
+
+    /// Only the brokers check users, and a broker without any can join the cluster at any time.
+    fn checks_users(&self) -> bool {
+        false
+    }
+
+    fn own_hosts(&self) -> Vec<String> {
+        Vec::from_iter(
+            self.access_address
+                .as_deref()
+                .map(|address| host_of(address).to_owned()),
+        )
+    }
+}
+
 impl ProxyConfig {
     /// Reads and checks the keys.
     ///
@@ -71,7 +93,6 @@ impl ProxyConfig {
     pub fn load(sources: &Sources) -> Result<Config<Self>, ConfigError> {
         let complete_and_validate = |keys: &mut Self| {
             keys.namesrv_addr = keys.namesrv_addr.take().or_else(names::from_environment);
-            keys.listen_addr()?;
             // The real port may not be known before binding, and any port will do for this syntax check.
             if let Some(address) = keys.advertised_address(u16::MAX)
                 && address.parse::<AccessAddress>().is_err()
@@ -108,14 +129,8 @@ impl ProxyConfig {
             .ok_or_else(invalid)
     }
 
-    pub(crate) fn listen_addr(&self) -> Result<SocketAddr, Invalid> {
-        let ip = self
-            .bind_address
-            .trim()
-            .trim_matches(['[', ']'])
-            .parse::<IpAddr>();
-        ip.map(|ip| SocketAddr::new(ip, self.grpc.port))
-            .map_err(|_| Invalid::new("bindAddress", "an IP address, as 127.0.0.1 or ::"))
+    pub(crate) fn listen_addr(&self) -> SocketAddr {
+        SocketAddr::new(self.bind_address, self.grpc.port)
     }
 
     /// If `remotingAccessAddr` is only a host, as in RocketMQ's configuration files, `default_port` is appended.

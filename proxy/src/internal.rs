@@ -1,6 +1,7 @@
 //! The proxy's internal API, for mini-MQ's other crates and tests. It may change in any release.
 
 use minimq_common::config::Config;
+use minimq_protocol::internal::health::DismissalCause;
 
 pub use crate::calls::dispatch::METHODS;
 pub use crate::command_line::{check, run_with_broker};
@@ -27,7 +28,7 @@ pub fn start_in(host: &Host, config: &Config<ProxyConfig>) -> Result<Running, St
     Proxy::start_with(config, Timings::default(), host)
 }
 
-/// While `dismisses` is set, the proxy ends its connections, and `/servingz` fails.
-pub fn dismiss_clients(proxy: &Running, dismisses: bool) {
-    proxy.dismiss_clients(dismisses);
+/// While there is a cause, the proxy ends its clients' connections.
+pub fn dismiss_clients(proxy: &Running, cause: Option<DismissalCause>) {
+    proxy.dismiss_clients(cause);
 }

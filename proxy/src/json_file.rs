@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::ValueEnum;
 use minimq_common::config::Origin;
 use minimq_common::grpc::ProxyMode;
+use minimq_common::user_text;
 use serde_json::{Map, Value};
 
 /// The JSON fields whose configuration key has another name, as `(field, key)`.
@@ -37,15 +38,16 @@ impl JsonFile {
         let Some(path) = path else {
             return Ok(file);
         };
-        let text = std::fs::read_to_string(path)
+        let bytes = std::fs::read(path)
             .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-        let fields: Map<String, Value> = serde_json::from_str(text.trim_start_matches('\u{FEFF}'))
-            .map_err(|error| {
-                format!(
-                    "{}: -pc expects a JSON object, and -c lines of key=value: {error}",
-                    path.display()
-                )
-            })?;
+        let text =
+            user_text::read(&bytes).map_err(|error| format!("{}: {error}", path.display()))?;
+        let fields: Map<String, Value> = serde_json::from_str(&text).map_err(|error| {
+            format!(
+                "{}: -pc expects a JSON object, and -c lines of key=value: {error}",
+                path.display()
+            )
+        })?;
         for (name, value) in &fields {
             let quoted = format!("\"{name}\"");
             let line = text.lines().position(|line| line.contains(&quoted));

@@ -10,6 +10,9 @@ pub struct Timings {
     /// How long the proxy keeps trying an HTTP request at the brokers, not counting a receive's wait for messages. It
     /// is longer than a failover.
     pub http_timeout: Duration,
+    /// An HTTP/1.1 connection ends unless the headers of a request arrive within this time of the last answer. It is
+    /// longer than the 60 s for which common balancers keep an idle connection.
+    pub http_idle: Duration,
     /// While an HTTP client makes requests, the proxy renews the client's registration at the brokers this often.
     pub http_heartbeat: Duration,
     /// A call ends this long before the client gives up, so that the client learns the reason.
@@ -72,6 +75,9 @@ pub struct Timings {
     pub memory_release: Duration,
     /// The minimum time between two identical warnings about connections.
     pub warning_interval: Duration,
+    /// Health warns for this long of a connection that was refused for the PROXY protocol. It is longer than the
+    /// interval at which balancers check.
+    pub header_refusal_memory: Duration,
     /// The duration of the long poll by which the proxy learns that a client's rights were revoked.
     pub rights_watch: Duration,
     /// The pause between two long polls for revoked rights. Also the interval for checking whether a connection must be
@@ -107,6 +113,7 @@ impl Timings {
         Self {
             max_call_timeout: seconds(60),
             http_timeout: seconds(10),
+            http_idle: seconds(75),
             http_heartbeat: seconds(10),
             deadline_margin: millis(100),
             retry_backoff: millis(50),
@@ -135,6 +142,7 @@ impl Timings {
             response_read_timeout: seconds(60),
             memory_release: seconds(1),
             warning_interval: seconds(60),
+            header_refusal_memory: seconds(60),
             rights_watch: seconds(30),
             rights_pause: millis(500),
             start_refusal_lifetime: seconds(10),

@@ -173,6 +173,7 @@ impl Call {
         let query = DescribeForSdkRequest {
             topic: Some(topic),
             creates: false,
+            new_topic_queues: None,
             consumer_group: consumer.map(|(group, _)| group),
             exp_type: consumer.map(|(_, (kind, _))| kind),
             exp: consumer.map(|(_, (_, text))| text),

@@ -3,7 +3,6 @@
 //! mapped names.
 
 use std::borrow::Cow;
-use std::sync::atomic::Ordering;
 
 use minimq_protocol::name;
 
@@ -13,6 +12,11 @@ use crate::wire::resource::requested_name;
 use crate::wire::status::{Refusal, Result, code};
 
 type NameValidator = fn(&str) -> std::result::Result<(), String>;
+
+/// Neither choice is a safe default: ignoring namespaces mixes their messages, and applying them strands the messages
+/// that were stored without.
+const NAMESPACES_UNDECIDED: &str = "this client has a namespace, but the proxy has no grpcEnableNamespaces: set it to true \
+    to keep namespaces apart, or to false if they share their topics and groups";
 
 impl Call {
     /// The topic's name at the brokers. System topics are refused.
@@ -44,9 +48,10 @@ impl Call {
         if namespace.is_empty() {
             return Ok(bare_name.into());
         }
-        if !self.context.config.grpc.enable_namespaces {
-            self.warn_of_ignored_namespace(namespace);
-            return Ok(bare_name.into());
+        match self.context.config.grpc.enable_namespaces {
+            Some(true) => {}
+            Some(false) => return Ok(bare_name.into()),
+            None => return Err(NAMESPACES_UNDECIDED.to_owned()),
         }
         // A `%` in a namespace would be ambiguous: name `C` in `A%B` would equal name `B%C` in `A`.
         if namespace.contains(name::NAMESPACE_SEPARATOR) || name::check_group(namespace).is_err() {
@@ -58,18 +63,6 @@ impl Call {
         validate(&full)
             .map_err(|reason| format!("with its namespace, the name is {full}: {reason}"))?;
         Ok(full)
-    }
-
-    fn warn_of_ignored_namespace(&self, namespace: &str) {
-        let member = &self.session.member;
-        if !member.has_warned_of_namespace.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                client = member.identity.client_id,
-                namespace = format!("{namespace:.127}"),
-                "a client's namespace is ignored, so it shares topics and groups with all others: set \
-                 grpcEnableNamespaces=true"
-            );
-        }
     }
 }
 

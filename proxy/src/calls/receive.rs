@@ -21,11 +21,13 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
-    LAST_ERROR, LONGEST_INVISIBLE_MS, MOST_RECEIVED, POLLING_TIMEOUT, PopMessageRequest,
-    PopMessageResponse, ReceiptHandle,
+    FETCH_AHEAD, LAST_ERROR, LONGEST_INVISIBLE_MS, MOST_RECEIVED, POLLING_TIMEOUT,
+    PopMessageRequest, PopMessageResponse, ReceiptHandle,
 };
+use minimq_protocol::internal::STRICT_END_FIELD;
 use minimq_protocol::message::split_records;
 use minimq_protocol::properties::name as property;
+use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::subscription::{TYPE_TAG, TagExpression};
 use minimq_protocol::{Command, Language, MessageView, name};
 use prost::Message as _;
@@ -81,10 +83,21 @@ struct ReceiveRequest {
 /// The options of a receive that the gRPC request has no fields for.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct ReceiveOptions {
-    /// A new group starts with the first message, instead of at the end of the queues.
-    pub(crate) from_beginning: bool,
+    pub(crate) start: Start,
     /// Keeps the order of each message group, even if the consumer group is not configured so.
     pub(crate) is_ordered: bool,
+    /// Whether the answer may have more messages than RocketMQ's limit, on which an SDK's application may rely.
+    pub(crate) allows_large_answer: bool,
+}
+
+/// Where a new group starts.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Start {
+    Beginning,
+    End,
+    /// RocketMQ's rule, which the SDKs expect: a young topic is read from its beginning.
+    #[default]
+    EndUnlessYoung,
 }
 
 pub(crate) async fn receive(
@@ -92,8 +105,15 @@ pub(crate) async fn receive(
     request: ReceiveMessageRequest,
     charge: RequestCharge,
 ) -> Result<Frames> {
-    let batch = next_batch(call, request, ReceiveOptions::default(), charge).await?;
-    let mut batch = batch.ok_or_else(no_message)?;
+    let mut batch = match next_batch(call, request, ReceiveOptions::default(), charge).await? {
+        Polled::Messages(batch) => batch,
+        Polled::Nothing => return Err(no_message()),
+        Polled::Searching => {
+            return Err(Refusal::transient(
+                "the brokers are still searching the backlog for a message that passes the filter: receive again",
+            ));
+        }
+    };
     let mut parts = batch.encode().into_iter();
     if batch.encoded.is_empty() {
         return Err(no_message());
@@ -108,13 +128,13 @@ pub(crate) async fn receive(
     Ok(Frames::Stream(stream::iter(frames).boxed()))
 }
 
-/// `None` if no message has arrived in time, or the proxy is stopping.
+/// `Nothing` also if the proxy is stopping.
 pub(crate) async fn next_batch(
     call: Call,
     mut request: ReceiveMessageRequest,
     options: ReceiveOptions,
     charge: RequestCharge,
-) -> Result<Option<ReceivedBatch>> {
+) -> Result<Polled> {
     // Keep only the topic and the broker, so that the queue's other fields take no memory during the long poll.
     let MessageQueue { topic, broker, .. } = request.message_queue.take().unwrap_or_default();
     let broker = broker.unwrap_or_default().name;
@@ -147,17 +167,17 @@ pub(crate) async fn next_batch(
     {
         call.send_heartbeat().await?;
     }
-    let batch = call
+    let polled = call
         .context
         .stopping
         .run_until_cancelled(wait_for_messages(&receive, &broker, wait_deadline))
         .await;
-    let batch = batch.transpose()?.flatten();
-    if batch.is_some() {
+    let polled = polled.unwrap_or(Ok(Polled::Nothing))?;
+    if matches!(polled, Polled::Messages(_)) {
         // Fails if clients have too many unread response bytes. Dropping the batch then releases its messages.
         call.responses.check_room()?;
     }
-    Ok(batch)
+    Ok(polled)
 }
 
 fn no_message() -> Refusal {
@@ -221,7 +241,7 @@ fn validate_request(
         queue_id: ANY_QUEUE_ID,
         max_msg_nums: request.batch_size.min(MOST_RECEIVED),
         invisible_time: invisible_ms,
-        init_mode: (!options.from_beginning).into(),
+        init_mode: (options.start != Start::Beginning).into(),
         order: options.is_ordered,
         exp_type: Some(kind),
         exp: Some(expression),
@@ -229,8 +249,15 @@ fn validate_request(
         auto_renew: request.auto_renew,
         ..Default::default()
     };
+    let mut pop = Command::request_with(request::POP_MESSAGE, &header);
+    if options.allows_large_answer && request.batch_size > MOST_RECEIVED {
+        pop = pop.with_ext(FETCH_AHEAD, &request.batch_size.to_string());
+    }
+    if options.start == Start::End {
+        pop = pop.with_ext(STRICT_END_FIELD, "true");
+    }
     Ok(ReceiveRequest {
-        pop: Command::request_with(request::POP_MESSAGE, &header),
+        pop,
         group: group.to_owned(),
         topic,
         resource,
@@ -243,12 +270,22 @@ fn validate_request(
     })
 }
 
-/// Polls brokers until one has messages or `until` has passed.
+/// The result of polling one broker, or all.
+pub(crate) enum Polled {
+    Messages(ReceivedBatch),
+    /// No message waits.
+    Nothing,
+    /// A broker has not searched all waiting messages yet.
+    Searching,
+}
+
+/// Polls brokers until one has messages or `until` has passed. A simple consumer takes an empty answer to mean that
+/// nothing waits, so its call goes on while a broker is searching, up to its deadline.
 async fn wait_for_messages(
     receive: &Arc<ReceiveRequest>,
     requested_broker: &str,
     until: Instant,
-) -> Result<Option<ReceivedBatch>> {
+) -> Result<Polled> {
     let call = &receive.call;
     let topic = &*receive.topic;
     // The wait ends if this count rises, because the client has then announced that it is shutting down.
@@ -265,9 +302,10 @@ async fn wait_for_messages(
         let (brokers, poll_time) = plan_round(receive, &route, requested_broker, is_first_round);
         let mut refusal = None;
         let mut has_empty_answer = false;
+        let mut is_searching = false;
         for broker in brokers {
             if terminations() != initial_terminations {
-                return Ok(None);
+                return Ok(Polled::Nothing);
             }
             // Skip the remaining brokers if the wait is over, a broker has answered, and the call's deadline is near.
             // Even a poll that does not wait takes time at a broker that scans a backlog, so several such polls could
@@ -285,11 +323,15 @@ async fn wait_for_messages(
             )
             .await
             {
-                Ok(Some(batch)) => return Ok(Some(batch)),
-                Ok(None) => has_empty_answer = true,
+                Ok(messages @ Polled::Messages(_)) => return Ok(messages),
+                Ok(Polled::Nothing) => has_empty_answer = true,
+                Ok(Polled::Searching) => {
+                    has_empty_answer = true;
+                    is_searching = !receive.auto_renew;
+                }
                 // The client has announced its termination, perhaps through another proxy.
                 Err(failed) if failed.broker_code == Some(response::CONSUMER_NOT_ONLINE) => {
-                    return Ok(None);
+                    return Ok(Polled::Nothing);
                 }
                 Err(failed) => refusal = Some(failed),
             }
@@ -308,7 +350,10 @@ async fn wait_for_messages(
             route = changed;
             continue;
         }
-        let is_wait_running = Instant::now() < until;
+        if is_searching && call.time_left() < call.context.timings.receive_margin {
+            return Ok(Polled::Searching);
+        }
+        let is_wait_running = is_searching || Instant::now() < until;
         // If no broker answered, `backoff_and_refresh_route` waits before the next round, or fails if the refusal is
         // permanent.
         route = match (has_empty_answer, is_wait_running) {
@@ -318,7 +363,7 @@ async fn wait_for_messages(
             (true, false) => {
                 return refusal
                     .filter(|refusal| !refusal.is_transient())
-                    .map_or(Ok(None), Err);
+                    .map_or(Ok(Polled::Nothing), Err);
             }
             (false, true) => {
                 call.backoff_and_refresh_route(
@@ -336,7 +381,8 @@ async fn wait_for_messages(
 ///
 /// A push consumer (`auto_renew`) makes one call for each broker, so its call polls only `requested_broker`. A simple
 /// consumer makes a single call, which must not wait at an empty broker while another has messages. That call polls all
-/// brokers in turn, starting with `requested_broker`.
+/// brokers in turn, starting with `requested_broker`, which the SDKs change with each call. Without one, as over HTTP,
+/// it starts at random, so that a backlog at one broker does not starve the others.
 fn plan_round<'r>(
     receive: &ReceiveRequest,
     route: &'r Route,
@@ -355,6 +401,8 @@ fn plan_round<'r>(
     {
         brokers.rotate_left(at);
         brokers.truncate(if receive.auto_renew { 1 } else { brokers.len() });
+    } else {
+        fastrand::shuffle(&mut brokers);
     }
     let is_healthy = |broker: &&Broker| {
         broker
@@ -373,13 +421,12 @@ fn plan_round<'r>(
     (brokers, poll_time)
 }
 
-/// Polls one broker, which waits for up to `poll_time`. Returns `None` if it has no messages. A broker that answers too
-/// late is marked as suspect.
+/// Polls one broker, which waits for up to `poll_time`. A broker that answers too late is marked as suspect.
 async fn pop(
     receive: &Arc<ReceiveRequest>,
     broker: &Broker,
     poll_time: Duration,
-) -> Result<Option<ReceivedBatch>> {
+) -> Result<Polled> {
     let address = broker.master()?;
     // A separate task receives the answer even if the call is cancelled. The task's result is then dropped, which
     // releases the messages.
@@ -413,7 +460,7 @@ async fn fetch_batch(
     broker: String,
     address: Arc<str>,
     poll_time: Duration,
-) -> Result<Option<ReceivedBatch>> {
+) -> Result<Polled> {
     let mut request = receive.pop.clone();
     request.ext.set(
         "pollTime",
@@ -426,7 +473,12 @@ async fn fetch_batch(
         .await
     {
         Ok(answer) => answer,
-        Err(refusal) if refusal.broker_code == Some(POLLING_TIMEOUT) => return Ok(None),
+        Err(refusal) if refusal.broker_code == Some(POLLING_TIMEOUT) => {
+            return Ok(match refusal.kind {
+                Some(RefusalKind::Searching) => Polled::Searching,
+                _ => Polled::Nothing,
+            });
+        }
         Err(refusal) => {
             if refusal.code == code::PROXY_TIMEOUT {
                 // Not even a late answer has come. Disconnect, so that the broker stops extending the invisible time of
@@ -456,7 +508,7 @@ async fn fetch_batch(
             || record.properties().get(property::RETRY_TOPIC) == Some(record.topic())
     };
     let Some(first) = records.first().map(position_of) else {
-        return Ok(None);
+        return Ok(Polled::Nothing);
     };
     let (records, filtered_out): (Vec<_>, Vec<_>) = records.into_iter().partition(matches_filter);
     let batch = ReceivedBatch {
@@ -474,7 +526,11 @@ async fn fetch_batch(
     for record in filtered_out {
         batch.send_oneway(batch.receipt(position_of(&record)).ack_request());
     }
-    Ok(Some(batch).filter(|batch| !batch.records.is_empty()))
+    Ok(if batch.records.is_empty() {
+        Polled::Searching
+    } else {
+        Polled::Messages(batch)
+    })
 }
 
 /// A message's queue id and queue offset.

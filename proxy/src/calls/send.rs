@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::code::request;
-use minimq_protocol::hash::java_string_hash;
 use minimq_protocol::header::{
     self, SendMessageRequestV2, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK,
 };
-use minimq_protocol::internal::dedup::{DEDUP_ID, Placement, SendAnswer, home_set};
+use minimq_protocol::internal::dedup::{DEDUP_ID, Placement, SendAnswer, SentId, home_set};
+use minimq_protocol::internal::message_group;
 use minimq_protocol::timer::RecallHandle;
 use minimq_protocol::{Command, Language, OffsetId};
 
@@ -50,7 +50,7 @@ pub(crate) struct Sent {
     /// Empty unless the message is transactional.
     transaction_id: String,
     /// Empty unless the message is timed.
-    recall_handle: String,
+    pub(crate) recall_handle: String,
 }
 
 pub(crate) async fn send(
@@ -211,12 +211,6 @@ pub(crate) struct ValidatedSend {
     messages: Vec<ValidatedMessage>,
 }
 
-impl ValidatedSend {
-    pub(crate) fn has_dedup_id(&self) -> bool {
-        dedup_id_of(&self.messages).is_some()
-    }
-}
-
 fn dedup_id_of(messages: &[ValidatedMessage]) -> Option<&str> {
     messages
         .iter()
@@ -329,13 +323,13 @@ fn validate(
 /// Where an attempt goes depends on the first case that applies:
 ///
 /// 1. A message of a FIFO message group goes to that group's fixed queue, to keep the order.
-/// 2. For a topic with deduplication, the message's id selects the broker set, because a set recognises a duplicate
-///    only if it has stored the original.
+/// 2. The id of a deduplicated message selects the broker set, because a set recognises a duplicate only if it has
+///    stored the original.
 /// 3. Other messages go round-robin. After `Retry::Elsewhere` (the broker has refused and stored nothing), another
 ///    broker is tried at once.
 ///
 /// After `Retry::OutcomeUnknown` the messages may have been stored, so `may_be_stored` is set and stays set. They are
-/// sent again anyway, except for a transactional message to a topic without deduplication.
+/// sent again anyway, except for a transactional message that is not deduplicated.
 async fn send_with_retries(
     call: &Call,
     topic: &str,
@@ -346,7 +340,11 @@ async fn send_with_retries(
     let first = &messages[0];
     let mut route = call.route(topic).await?;
     let mut refusing_brokers = Vec::new();
-    // For topics with deduplication: the broker set that got an attempt with an unknown outcome. That set may have
+    let is_deduplicated = rules.has_dedup_window
+        || messages
+            .iter()
+            .any(|message| SentId::of(message.properties.properties()).is_some_and(SentId::is_own));
+    // For deduplicated messages: the broker set that got an attempt with an unknown outcome. That set may have
     // stored the messages, and only it would recognise a retry as a duplicate, so all retries must go there.
     let mut pinned_broker: Option<String> = None;
     loop {
@@ -357,7 +355,7 @@ async fn send_with_retries(
         let attempt = async {
             let queue = match &first.message_group {
                 Some(group) => queue_of_message_group(&route, group),
-                None if rules.has_dedup_window => {
+                None if is_deduplicated => {
                     queue_for_dedup(call, &route, messages, pinned_broker.as_deref())
                 }
                 None => next_queue(call, &route, &refusing_brokers),
@@ -377,7 +375,7 @@ async fn send_with_retries(
         };
         let refusal = match attempt.await {
             Ok((broker, Ok(answer))) => return Ok((broker, answer)),
-            Ok((broker, Err(refusal))) if rules.has_dedup_window => {
+            Ok((broker, Err(refusal))) if is_deduplicated => {
                 if refusal.retry == Retry::OutcomeUnknown {
                     pinned_broker = Some(broker);
                 }
@@ -443,11 +441,11 @@ fn select_queue<'r>(
 /// would break the order.
 fn queue_of_message_group<'r>(route: &'r Route, group: &str) -> Option<(&'r Broker, i32)> {
     select_queue(route.brokers.iter(), |count| {
-        jump_hash(java_string_hash(group), count)
+        message_group::queue_index(group, count)
     })
 }
 
-/// A queue for a topic with deduplication. Every attempt must reach the same broker set, even while it is down. The
+/// A queue for deduplicated messages. Every attempt must reach the same broker set, even while it is down. The
 /// SDK's retry is a new call, perhaps at another proxy, so the set is derived from the deduplication id or message id.
 fn queue_for_dedup<'r>(
     call: &Call,
@@ -466,20 +464,6 @@ fn queue_for_dedup<'r>(
     select_queue(route.broker(home).into_iter(), |count| {
         (counter % count as usize) as i32
     })
-}
-
-/// The consistent hash of Lamping and Veach (arXiv:1406.2294). When queues are added at the end, only a few message
-/// groups move to another queue.
-fn jump_hash(key: i32, count: i32) -> i32 {
-    let mut key = i64::from(key) as u64;
-    let mut bucket = 0;
-    let mut next = 0;
-    while next < i64::from(count) {
-        bucket = next;
-        key = key.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
-        next = ((bucket + 1) as f64 * (f64::from(1_u32 << 31) / ((key >> 33) + 1) as f64)) as i64;
-    }
-    bucket as i32
 }
 
 /// The next queue in round-robin order. Prefers brokers with a healthy master, and then those with any master.
@@ -602,37 +586,4 @@ pub(crate) async fn recall(
         status: ok(),
         message_id: handle.id,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn message_groups_spread_evenly_and_a_new_queue_takes_only_its_share() {
-        let hashes: Vec<_> = (0..8000)
-            .map(|group| java_string_hash(&format!("order-{group}")))
-            .collect();
-        for queue in 0..8 {
-            let share = hashes
-                .iter()
-                .filter(|hash| jump_hash(**hash, 8) == queue)
-                .count();
-            assert!((800..1200).contains(&share), "{share}");
-        }
-        // With a ninth queue, each group either keeps its queue or moves to the new one, queue 8.
-        assert!(
-            hashes
-                .iter()
-                .all(|hash| [jump_hash(*hash, 8), 8].contains(&jump_hash(*hash, 9)))
-        );
-    }
-
-    /// Proxies of different releases must agree.
-    #[test]
-    fn the_queue_of_a_message_group_never_changes() {
-        let queues =
-            ["a", "order-1", "order-2", "Ω"].map(|group| jump_hash(java_string_hash(group), 1000));
-        assert_eq!(queues, [346, 489, 184, 365]);
-    }
 }

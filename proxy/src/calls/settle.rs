@@ -35,12 +35,21 @@ pub(crate) enum Backoff {
     Millis(i64),
 }
 
-#[derive(Clone, Copy)]
 pub(crate) enum Settlement {
     Acknowledge,
-    Extend { invisible_ms: i64 },
-    Retry(Backoff),
-    Reject,
+    Extend {
+        invisible_ms: i64,
+    },
+    Release {
+        delay_ms: i64,
+    },
+    Retry {
+        backoff: Backoff,
+        reason: Option<String>,
+    },
+    Reject {
+        reason: Option<String>,
+    },
 }
 
 /// One delivery of a message to a group. Its methods build the broker requests that settle the delivery.
@@ -212,7 +221,7 @@ pub(crate) async fn settle_all(
     group: &Option<Resource>,
     topic: &Option<Resource>,
     handles: &[String],
-    settlement: Settlement,
+    settlement: &Settlement,
     charge: &mut RequestCharge,
 ) -> Result<Vec<Result<()>>> {
     charge_receipts(handles.len(), charge)?;
@@ -224,9 +233,19 @@ pub(crate) async fn settle_all(
     let results = receipts.iter().map(|receipt| async move {
         let request = match settlement {
             Settlement::Acknowledge => return receipt.acknowledge(call, Some(batches)).await,
-            Settlement::Extend { invisible_ms } => receipt.extend_request(invisible_ms),
-            Settlement::Retry(backoff) => receipt.nack_request(backoff),
-            Settlement::Reject => receipt.dead_letter_request(DEAD_LETTER_REASON),
+            Settlement::Extend { invisible_ms } => receipt.extend_request(*invisible_ms),
+            Settlement::Release { delay_ms } => receipt.release_request(*delay_ms),
+            Settlement::Retry {
+                backoff,
+                reason: None,
+            } => receipt.nack_request(*backoff),
+            Settlement::Retry {
+                backoff,
+                reason: Some(reason),
+            } => receipt.nack_request(*backoff).with_ext(LAST_ERROR, reason),
+            Settlement::Reject { reason } => {
+                receipt.dead_letter_request(reason.as_deref().unwrap_or(DEAD_LETTER_REASON))
+            }
         };
         Box::pin(receipt.send_to_broker(call, request)).await
     });

@@ -92,33 +92,9 @@ impl Gateway {
     }
 
     /// Keeps the topology up to date until the proxy stops.
-    pub(crate) async fn follow_topology(self: Arc<Self>, listen_address: SocketAddr) {
-        let following = async {
-            tokio::join!(
-                self.topology.poll_forever(),
-                self.warn_if_no_users(listen_address)
-            );
-        };
-        self.stopping.run_until_cancelled(following).await;
-    }
-
-    /// Warns once if a broker set has no users. A firewall around the brokers' own ports does not protect such a set,
-    /// because anybody can reach it through the gateway.
-    async fn warn_if_no_users(&self, port: SocketAddr) {
-        if port.ip().is_loopback() {
-            return;
-        }
-        let has_set_without_users =
-            |topology: Arc<Topology>| topology.sets.values().any(|set| set.is_open);
-        let mut topology = self.topology.fresh().await;
-        while !topology.is_ok_and(has_set_without_users) {
-            tokio::time::sleep(self.timings.topology_poll).await;
-            topology = self.topology.cached();
-        }
-        tracing::warn!(
-            "the brokers have no users, so whoever reaches {port} can administer the cluster, and delete its topics. \
-             Turn on their access control, or set gatewayEnable=false to serve only the gRPC SDKs and HTTP there"
-        );
+    pub(crate) async fn follow_topology(self: Arc<Self>) {
+        let polling = self.topology.poll_forever();
+        self.stopping.run_until_cancelled(polling).await;
     }
 
     pub(super) fn addresses<'a>(&'a self, topology: &'a Topology) -> Addresses<'a> {

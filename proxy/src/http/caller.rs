@@ -48,7 +48,7 @@ pub(super) fn begin_call(
         let (user, password) = parse_basic(authorization.as_bytes()).ok_or_else(|| {
             Error::new(
                 ErrorName::Unauthenticated,
-                "the header Authorization must have the scheme Basic, as `curl -u USER:PASSWORD` sends it",
+                "the header Authorization must have the scheme Basic, with user and password in UTF-8, as `curl -u USER:PASSWORD` sends it",
             )
         })?;
         let date = Clock::system().now_ms().to_string();

@@ -1,18 +1,19 @@
 //! Checks where an HTTP request comes from, and passes it to the operation of its route.
 
-use http::header::ORIGIN;
+use http::header::{HOST, ORIGIN};
 use http::{Method, Request, Response};
 use hyper::body::Incoming;
 
 use crate::calls::link::ConnectionContext;
-use crate::calls::settle::Settlement;
+use crate::calls::settle::{Backoff, Settlement};
 use crate::http::caller::{Peer, begin_call, keep_session};
-use crate::http::error::{Error, ErrorName, Result, json_response};
+use crate::http::error::{Error, ErrorName, Reply, Result, json_response};
 use crate::http::query::Query;
+use crate::http::recall::recall;
 use crate::http::receive::receive;
 use crate::http::route::{Operation, Route};
 use crate::http::send::Sending;
-use crate::http::settle::{backoff, invisible_ms, settle};
+use crate::http::settle::{delay_ms, invisible_ms, reason, settle};
 
 const OPENAPI_PATH: &str = "/v1/openapi.json";
 const OPENAPI: &str = include_str!("openapi.json");
@@ -21,6 +22,8 @@ pub(crate) struct Answer {
     /// The operation's name in metrics.
     pub(crate) operation: &'static str,
     pub(crate) response: Response<Vec<u8>>,
+    /// Whether a broker has allowed the request.
+    pub(crate) is_admitted: bool,
 }
 
 impl Answer {
@@ -28,6 +31,7 @@ impl Answer {
         Self {
             operation: "HttpOther",
             response,
+            is_admitted: false,
         }
     }
 
@@ -62,8 +66,10 @@ pub(crate) async fn handle_request(
         Err(error) => return Answer::before_routing(error),
     };
     let operation = route.operation.label();
-    let response = match run(connection, peer, &route, request).await {
-        Ok(json) => json_response(json),
+    let reply = run(connection, peer, &route, request).await;
+    let is_admitted = matches!(reply, Ok(Reply::Admitted(_)));
+    let response = match reply {
+        Ok(Reply::Admitted(json) | Reply::NothingToDo(json)) => json_response(json),
         Err(error) => {
             tracing::info!(
                 method = operation,
@@ -78,6 +84,7 @@ pub(crate) async fn handle_request(
     Answer {
         operation,
         response,
+        is_admitted,
     }
 }
 
@@ -86,13 +93,27 @@ async fn run(
     peer: Peer,
     route: &Route,
     request: Request<&mut Incoming>,
-) -> Result<Vec<u8>> {
-    let (head, body) = request.into_parts();
+) -> Result<Reply> {
+    let (mut head, body) = request.into_parts();
+    // HTTP/2 has the host in the URL. Some senders of webhooks sign it.
+    if let Some(host) = head
+        .uri
+        .authority()
+        .and_then(|host| host.as_str().parse().ok())
+    {
+        head.headers.entry(HOST).or_insert(host);
+    }
     if head.method != Method::POST {
         let message = "this route takes only POST, as in `curl -X POST`";
         return Err(Error::new(ErrorName::MethodNotAllowed, message));
     }
-    let mut query = Query::parse(head.uri.query().unwrap_or_default())?;
+    let raw_query = head.uri.query().unwrap_or_default();
+    // A webhook's query belongs to its sender, and may have any form.
+    let mut query = Query::parse(if route.operation == Operation::Webhook {
+        ""
+    } else {
+        raw_query
+    })?;
     let call = begin_call(connection, peer, &head.headers, &route.group)?;
     let sending = Sending {
         call: &call,
@@ -106,18 +127,35 @@ async fn run(
         query.finish()?;
         Box::pin(settle(&call, route, settlement, body)).await
     };
-    let json = match route.operation {
-        Operation::Send => Box::pin(sending.send_one(query, body)).await,
-        Operation::SendBatch => Box::pin(sending.send_batch(query, body)).await,
-        Operation::Receive => Box::pin(receive(&call, route, query, body)).await,
-        Operation::Acknowledge => run_settle(Settlement::Acknowledge, query, body).await,
+    let reply = match route.operation {
+        Operation::Send => Reply::Admitted(Box::pin(sending.send_one(query, body)).await?),
+        Operation::SendBatch => Box::pin(sending.send_batch(query, body)).await?,
+        Operation::Webhook => {
+            Reply::Admitted(Box::pin(sending.send_webhook(raw_query, body)).await?)
+        }
+        Operation::Recall => Reply::Admitted(Box::pin(recall(&call, route, query, body)).await?),
+        Operation::Receive => Reply::Admitted(Box::pin(receive(&call, route, query, body)).await?),
+        Operation::Acknowledge => run_settle(Settlement::Acknowledge, query, body).await?,
         Operation::Extend => {
             let invisible_ms = invisible_ms(&mut query)?;
-            run_settle(Settlement::Extend { invisible_ms }, query, body).await
+            run_settle(Settlement::Extend { invisible_ms }, query, body).await?
         }
-        Operation::Retry => run_settle(Settlement::Retry(backoff(&mut query)?), query, body).await,
-        Operation::Reject => run_settle(Settlement::Reject, query, body).await,
-    }?;
-    keep_session(&call);
-    Ok(json)
+        Operation::Release => {
+            let delay_ms = delay_ms(&mut query)?.unwrap_or(0);
+            run_settle(Settlement::Release { delay_ms }, query, body).await?
+        }
+        Operation::Retry => {
+            let backoff = delay_ms(&mut query)?.map_or(Backoff::GroupPolicy, Backoff::Millis);
+            let reason = reason(&mut query)?;
+            run_settle(Settlement::Retry { backoff, reason }, query, body).await?
+        }
+        Operation::Reject => {
+            let reason = reason(&mut query)?;
+            run_settle(Settlement::Reject { reason }, query, body).await?
+        }
+    };
+    if matches!(reply, Reply::Admitted(_)) {
+        keep_session(&call);
+    }
+    Ok(reply)
 }

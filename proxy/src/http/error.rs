@@ -127,6 +127,17 @@ impl From<Refusal> for Error {
     }
 }
 
+/// The JSON of a request's success.
+pub(super) enum Reply {
+    /// A broker has allowed the request.
+    Admitted(Vec<u8>),
+    /// The request had an empty list. No broker was asked, so the client may have no rights at all.
+    NothingToDo(Vec<u8>),
+}
+
+/// The answer that says no more than "done".
+pub(super) const DONE: &[u8] = b"{}\n";
+
 /// The JSON of an answer. It ends with a line break, for those who read it in a terminal.
 pub(super) fn to_json(value: &impl Serialize) -> Vec<u8> {
     let mut json = serde_json::to_vec(value).expect("answers have only texts as keys");

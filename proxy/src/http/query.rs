@@ -73,6 +73,12 @@ impl Query {
         Ok(values.pop())
     }
 
+    /// For a parameter that may well be empty, such as an exception's message. That counts as not given.
+    pub(super) fn ignore_if_empty(&mut self, name: &str) {
+        self.parameters
+            .retain(|(given, value)| given != name || !value.is_empty());
+    }
+
     /// `expected` describes the valid values, for the error message.
     pub(super) fn parsed<T>(
         &mut self,

@@ -6,12 +6,12 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::body::Incoming;
-use minimq_protocol::header::MOST_RECEIVED;
+use minimq_protocol::header::MOST_FETCHED_AHEAD;
 use serde::Serialize;
 
 use crate::calls::call::Call;
 use crate::calls::dispatch::MAX_REQUEST_BYTES;
-use crate::calls::receive::{ReceiveOptions, next_batch};
+use crate::calls::receive::{Polled, ReceiveOptions, Start, next_batch};
 use crate::http::body;
 use crate::http::error::{Error, Result, to_json};
 use crate::http::query::Query;
@@ -24,6 +24,9 @@ use crate::wire::{
 #[derive(Serialize)]
 struct Received<'a> {
     messages: Vec<Delivery<'a>>,
+    /// There are no messages yet, but some may be waiting.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    searching: bool,
 }
 
 /// One received message. Fields that also occur in the output of `mqadmin topic consume --each json` have the same
@@ -33,6 +36,9 @@ struct Received<'a> {
 struct Delivery<'a> {
     id: String,
     topic: &'a str,
+    /// The topic that a dead letter comes from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    original_topic: Option<String>,
     broker: &'a str,
     queue_id: i32,
     queue_offset: Option<i64>,
@@ -70,6 +76,7 @@ impl<'a> Delivery<'a> {
         Self {
             id: system.message_id,
             topic,
+            original_topic: system.dead_letter_queue.map(|origin| origin.topic),
             broker,
             queue_id: system.queue_id,
             queue_offset: system.queue_offset,
@@ -100,9 +107,9 @@ pub(super) async fn receive(
 ) -> Result<Vec<u8>> {
     let timings = &call.context.timings;
     let longest_wait_ms = timings.max_receive_wait.as_millis() as i64;
-    let max = query.parsed("max", &format!("from 1 to {MOST_RECEIVED}"), |text| {
+    let max = query.parsed("max", &format!("from 1 to {MOST_FETCHED_AHEAD}"), |text| {
         let max = text.parse().ok()?;
-        (1..=MOST_RECEIVED).contains(&max).then_some(max)
+        (1..=MOST_FETCHED_AHEAD).contains(&max).then_some(max)
     })?;
     let wait_ms = query
         .millis("wait", 0..=longest_wait_ms)?
@@ -120,15 +127,16 @@ pub(super) async fn receive(
         ..Default::default()
     };
     let is_ordered = query.parsed("ordered", "true or false", |text| text.parse().ok())?;
-    let from_beginning = query.parsed("from", "beginning or end", |text| match text {
-        "beginning" => Some(true),
-        "end" => Some(false),
+    let start = query.parsed("from", "beginning or end", |text| match text {
+        "beginning" => Some(Start::Beginning),
+        "end" => Some(Start::End),
         _ => None,
     })?;
     query.finish()?;
     let options = ReceiveOptions {
-        from_beginning: from_beginning.unwrap_or(true),
+        start: start.unwrap_or(Start::Beginning),
         is_ordered: is_ordered.unwrap_or(false),
+        allows_large_answer: true,
     };
     let (body, charge) = body::read(&call.context, body, MAX_REQUEST_BYTES).await?;
     if !matches!(body.trim_ascii(), b"" | b"{}") {
@@ -137,14 +145,21 @@ pub(super) async fn receive(
         ));
     }
     let call = call.with_timeout(Duration::from_millis(wait_ms as u64) + timings.http_timeout);
-    let Some(mut batch) = next_batch(call, request, options, charge).await? else {
-        return Ok(to_json(&Received { messages: vec![] }));
+    let mut batch = match next_batch(call, request, options, charge).await? {
+        Polled::Messages(batch) => batch,
+        empty => {
+            return Ok(to_json(&Received {
+                messages: vec![],
+                searching: matches!(empty, Polled::Searching),
+            }));
+        }
     };
     let messages = batch.deliver().into_iter();
     Ok(to_json(&Received {
         messages: messages
             .map(|message| Delivery::new(message, &route.topic, batch.broker()))
             .collect(),
+        searching: false,
     }))
 }
 

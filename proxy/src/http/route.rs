@@ -7,11 +7,14 @@ use crate::http::query::unescape;
 pub(super) enum Operation {
     Send,
     SendBatch,
+    Webhook,
+    Recall,
     Receive,
     Acknowledge,
     Extend,
     Retry,
     Reject,
+    Release,
 }
 
 impl Operation {
@@ -20,11 +23,14 @@ impl Operation {
         match self {
             Self::Send => "HttpSend",
             Self::SendBatch => "HttpBatch",
+            Self::Webhook => "HttpWebhook",
+            Self::Recall => "HttpRecall",
             Self::Receive => "HttpReceive",
             Self::Acknowledge => "HttpAck",
             Self::Extend => "HttpExtend",
             Self::Retry => "HttpRetry",
             Self::Reject => "HttpReject",
+            Self::Release => "HttpRelease",
         }
     }
 }
@@ -43,17 +49,20 @@ impl Route {
         let (operation, topic, group) = match *segments {
             [topic, "messages"] => (Operation::Send, topic, ""),
             [topic, "batch"] => (Operation::SendBatch, topic, ""),
+            [topic, "webhook"] => (Operation::Webhook, topic, ""),
+            [topic, "recall"] => (Operation::Recall, topic, ""),
             [topic, "groups", group, "receive"] => (Operation::Receive, topic, group),
             [topic, "groups", group, "ack"] => (Operation::Acknowledge, topic, group),
             [topic, "groups", group, "extend"] => (Operation::Extend, topic, group),
             [topic, "groups", group, "retry"] => (Operation::Retry, topic, group),
             [topic, "groups", group, "reject"] => (Operation::Reject, topic, group),
+            [topic, "groups", group, "release"] => (Operation::Release, topic, group),
             _ => {
                 return Err(Error::new(
                     ErrorName::NotFound,
-                    "no such route: POST to /v1/topics/TOPIC/messages or /batch, or to \
-                     /v1/topics/TOPIC/groups/GROUP/receive, /ack, /extend, /retry or /reject. GET /v1/openapi.json \
-                     describes them",
+                    "no such route: POST to /v1/topics/TOPIC/messages, /batch, /webhook or /recall, or to \
+                     /v1/topics/TOPIC/groups/GROUP/receive, /ack, /extend, /release, /retry or /reject. GET \
+                     /v1/openapi.json describes them",
                 ));
             }
         };

@@ -1,5 +1,5 @@
-//! The two routes that send. `messages` sends the request's body as one message, and `batch` takes several messages in
-//! JSON.
+//! The routes that send. `messages` and `webhook` send the request's body as one message, and `batch` takes several
+//! messages in JSON.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -15,6 +15,7 @@ use jiff::tz::TimeZone;
 use minimq_common::clock::Clock;
 use minimq_protocol::internal::dedup::DEDUP_ID;
 use minimq_protocol::unique_key::UniqueKeyGenerator;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::calls::call::Call;
@@ -23,16 +24,15 @@ use crate::calls::send::{
     MAX_BATCH_MESSAGES, Sent, ValidatedSend, store, validate_with_current_limit,
 };
 use crate::http::body::{self, AtMost};
-use crate::http::error::{Error, Result, to_json};
+use crate::http::error::{Error, Reply, Result, to_json};
+use crate::http::headers::{self, Properties};
 use crate::http::query::Query;
 use crate::wire::memory::RequestCharge;
 use crate::wire::status::{self, Refusal, code};
 use crate::wire::{Message, Property, Resource, SystemProperties, Time};
 
-const IDEMPOTENCY_KEY: &str = "idempotency-key";
-const TRACE_PARENT: &str = "traceparent";
-/// The prefix of CloudEvents' headers.
-const CLOUD_EVENTS: &str = "ce-";
+/// The property with a webhook's query. No header can replace it, because their names are in lower case.
+const WEBHOOK_QUERY: &str = "httpQuery";
 /// An earlier due time is refused: it lies in 1970, so the sender has probably given seconds instead of milliseconds.
 const EARLIEST_DUE_MS: i64 = 10_000_000_000;
 const BATCH_EXAMPLE: &str = r#"{"messages":[{"body":"hello"}]}"#;
@@ -49,7 +49,7 @@ static IDS: LazyLock<UniqueKeyGenerator> = LazyLock::new(|| {
     )
 });
 
-/// The context of a request to the route `messages` or `batch`.
+/// The context of a request to the route `messages`, `webhook` or `batch`.
 pub(super) struct Sending<'a> {
     pub(super) call: &'a Call,
     pub(super) topic: &'a str,
@@ -61,7 +61,16 @@ pub(super) struct Sending<'a> {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Batch {
-    messages: AtMost<BatchMessage, MAX_BATCH_MESSAGES>,
+    #[serde(deserialize_with = "Option::deserialize")]
+    messages: Option<AtMost<BatchMessage, MAX_BATCH_MESSAGES>>,
+}
+
+/// Recognises a batch without messages. It stops at the first message of any other.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct EmptyBatch {
+    #[serde(rename = "messages", deserialize_with = "Option::deserialize")]
+    _messages: Option<[IgnoredAny; 0]>,
 }
 
 #[derive(Deserialize)]
@@ -70,12 +79,10 @@ struct BatchMessage {
     body: Option<String>,
     body_base64: Option<String>,
     tags: Option<String>,
-    #[serde(default)]
-    keys: Vec<String>,
+    keys: Option<Vec<String>>,
     message_group: Option<String>,
     dedup_id: Option<String>,
-    #[serde(default)]
-    properties: BTreeMap<String, String>,
+    properties: Option<BTreeMap<String, Option<String>>>,
 }
 
 #[derive(Serialize)]
@@ -86,6 +93,8 @@ struct SendResult<'a> {
     queue_id: i32,
     queue_offset: i64,
     duplicate: bool,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    recall_handle: &'a str,
 }
 
 #[derive(Serialize)]
@@ -100,6 +109,7 @@ fn results(sent: &Sent) -> Vec<SendResult<'_>> {
         queue_id: stored.queue_id,
         queue_offset: stored.offset,
         duplicate: stored.is_duplicate,
+        recall_handle: &sent.recall_handle,
     });
     results.collect()
 }
@@ -123,7 +133,25 @@ impl Sending<'_> {
         let mut properties = query.properties();
         properties.extend(query.text("dedupId")?.map(|id| (DEDUP_ID.to_owned(), id)));
         query.finish()?;
-        properties.extend(self.properties_in_headers()?);
+        properties.extend(headers::of_message(self.headers)?);
+        self.send_body(system, properties, body).await
+    }
+
+    pub(super) async fn send_webhook(&self, query: &str, body: &mut Incoming) -> Result<Vec<u8>> {
+        let mut properties = headers::of_webhook(self.headers)?;
+        if !query.is_empty() {
+            properties.push((WEBHOOK_QUERY.to_owned(), query.to_owned()));
+        }
+        self.send_body(SystemProperties::default(), properties, body)
+            .await
+    }
+
+    async fn send_body(
+        &self,
+        system: SystemProperties,
+        properties: Properties,
+        body: &mut Incoming,
+    ) -> Result<Vec<u8>> {
         let (body, mut charge) = self.read_body(body, |limit| limit).await?;
         let decode = || {
             let message = self.message(system.clone(), properties.clone(), body.clone());
@@ -134,31 +162,31 @@ impl Sending<'_> {
         Ok(to_json(&results(&sent)[0]))
     }
 
-    pub(super) async fn send_batch(&self, query: Query, body: &mut Incoming) -> Result<Vec<u8>> {
+    pub(super) async fn send_batch(&self, query: Query, body: &mut Incoming) -> Result<Reply> {
         query.finish()?;
-        if let Some(name) = self.headers.keys().find(|name| {
-            name.as_str() == IDEMPOTENCY_KEY || name.as_str().starts_with(CLOUD_EVENTS)
-        }) {
-            return Err(Error::invalid(format!(
-                "the header {name} describes a single message: in a batch, give each message its dedupId and properties"
-            )));
-        }
-        let mut shared = self.properties_in_headers()?;
-        shared.retain(|(name, _)| name == TRACE_PARENT);
+        let shared = headers::of_batch(self.headers)?;
         // Allow extra room, because Base64 and JSON's escapes make bodies longer.
         let (json, mut charge) = self
             .read_body(body, |limit| 2 * limit + SEND_OVERHEAD)
             .await?;
+        if body::parse_json::<EmptyBatch>(&json, BATCH_EXAMPLE).is_ok() {
+            return Ok(Reply::NothingToDo(to_json(&BatchResult {
+                messages: Vec::new(),
+            })));
+        }
         let decode = || {
             let batch: Batch = body::parse_json(&json, BATCH_EXAMPLE).map_err(invalid)?;
-            let messages = batch.messages.0.into_iter();
+            let messages = batch
+                .messages
+                .map_or(Vec::new(), |messages| messages.0)
+                .into_iter();
             Ok(messages.map(|message| self.batch_message(message, &shared)))
         };
         let validated = validate_with_current_limit(self.call, decode, &mut charge).await?;
         let sent = self.store(validated).await?;
-        Ok(to_json(&BatchResult {
+        Ok(Reply::Admitted(to_json(&BatchResult {
             messages: results(&sent),
-        }))
+        })))
     }
 
     /// `max_len` computes the request's size limit from the size limit of a message's body.
@@ -175,32 +203,10 @@ impl Sending<'_> {
         body::read(context, body, max_len(context.body_limit.get())).await
     }
 
-    fn properties_in_headers(&self) -> Result<Vec<(String, String)>> {
-        let mut properties = Vec::new();
-        for (name, value) in self.headers {
-            let property = match name.as_str() {
-                IDEMPOTENCY_KEY => DEDUP_ID,
-                name @ ("content-type" | TRACE_PARENT) => name,
-                name if name.starts_with(CLOUD_EVENTS) => name,
-                "content-encoding" if value != "identity" => {
-                    return Err(Error::invalid(
-                        "a body is stored as it comes: leave out Content-Encoding, and name a compression in a \
-                         property",
-                    ));
-                }
-                _ => continue,
-            };
-            let value = str::from_utf8(value.as_bytes())
-                .map_err(|_| Error::invalid(format!("the header {name} is not UTF-8")))?;
-            properties.push((property.to_owned(), value.to_owned()));
-        }
-        Ok(properties)
-    }
-
     /// Each message gets the `shared` properties, except those that it sets itself.
     fn batch_message(
         &self,
-        mut given: BatchMessage,
+        given: BatchMessage,
         shared: &[(String, String)],
     ) -> status::Result<Message> {
         let body = match (given.body, given.body_base64) {
@@ -210,17 +216,14 @@ impl Sending<'_> {
                 .map_err(|error| invalid(format!("bodyBase64 is not Base64: {error}")))?,
             _ => return Err(invalid("a message needs either body or bodyBase64")),
         };
-        for (name, value) in shared {
-            given
-                .properties
-                .entry(name.clone())
-                .or_insert(value.clone());
-        }
-        let mut properties: Vec<_> = given.properties.into_iter().collect();
+        let mut properties: BTreeMap<_, _> = shared.iter().cloned().collect();
+        let own = given.properties.into_iter().flatten();
+        properties.extend(own.filter_map(|(name, value)| Some((name, value?))));
+        let mut properties = Vec::from_iter(properties);
         properties.extend(given.dedup_id.map(|id| (DEDUP_ID.to_owned(), id)));
         let system = SystemProperties {
             tag: given.tags,
-            keys: given.keys,
+            keys: given.keys.unwrap_or_default(),
             message_group: given.message_group,
             ..Default::default()
         };
@@ -244,6 +247,11 @@ impl Sending<'_> {
         if properties.contains(&(DEDUP_ID.to_owned(), String::new())) {
             return Err(invalid("the dedupId is empty: give one, or leave it out"));
         }
+        if let Some(key) = system.keys.iter().find(|key| key.contains(' ')) {
+            return Err(invalid(format!(
+                "the key \"{key:.200}\" has a space, which separates keys: replace it, or give each part as a key"
+            )));
+        }
         let properties = properties.into_iter();
         Ok(Message {
             topic: Resource::named(self.topic),
@@ -264,19 +272,6 @@ impl Sending<'_> {
         let call = self
             .call
             .with_timeout(self.call.context.timings.http_timeout);
-        let topic = self.topic;
-        // A dedup id needs a topic that deduplicates. The topic's cached settings may be outdated, so fetch them again
-        // before refusing the send.
-        if validated.has_dedup_id() && !call.ensure_publishing(topic, topic).await?.has_dedup_window
-        {
-            let (_, description) = Box::pin(call.refresh_description(topic)).await?;
-            if !description.rules.has_dedup_window {
-                return Err(Error::invalid(format!(
-                    "topic {topic} does not deduplicate: leave out dedupId and Idempotency-Key, or run `mqadmin topic \
-                     alter {topic} --set dedup.window=600`"
-                )));
-            }
-        }
         store(&call, validated).await.map_err(Error::of_store)
     }
 }

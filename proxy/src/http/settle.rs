@@ -1,4 +1,4 @@
-//! The routes `ack`, `extend`, `retry` and `reject`. A *receipt* is a receipt handle in URL-safe Base64, because a
+//! The routes `ack`, `extend`, `release`, `retry` and `reject`. A *receipt* is a receipt handle in URL-safe Base64, because a
 //! handle has spaces.
 
 use base64::Engine;
@@ -10,9 +10,9 @@ use serde::Deserialize;
 use crate::calls::call::Call;
 use crate::calls::dispatch::MAX_REQUEST_BYTES;
 use crate::calls::receive::MIN_INVISIBLE_MS;
-use crate::calls::settle::{Backoff, Settlement, settle_all};
+use crate::calls::settle::{Settlement, settle_all};
 use crate::http::body;
-use crate::http::error::{Error, ErrorName, Result};
+use crate::http::error::{DONE, Error, ErrorName, Reply, Result};
 use crate::http::query::Query;
 use crate::http::route::Route;
 use crate::wire::Resource;
@@ -23,7 +23,9 @@ const DEFAULT_INVISIBLE_MS: i64 = 30_000;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Receipts {
-    receipts: Vec<String>,
+    /// May be `null`, as Go writes an empty list, but must not be absent.
+    #[serde(deserialize_with = "Option::deserialize")]
+    receipts: Option<Vec<String>>,
 }
 
 pub(super) fn encode_receipt(handle: &str) -> String {
@@ -40,9 +42,13 @@ pub(super) fn invisible_ms(query: &mut Query) -> Result<i64> {
     Ok(given.unwrap_or(DEFAULT_INVISIBLE_MS))
 }
 
-pub(super) fn backoff(query: &mut Query) -> Result<Backoff> {
-    let given = query.millis("after", 0..=LONGEST_INVISIBLE_MS)?;
-    Ok(given.map_or(Backoff::GroupPolicy, Backoff::Millis))
+pub(super) fn reason(query: &mut Query) -> Result<Option<String>> {
+    query.ignore_if_empty("reason");
+    query.text("reason")
+}
+
+pub(super) fn delay_ms(query: &mut Query) -> Result<Option<i64>> {
+    query.millis("after", 0..=LONGEST_INVISIBLE_MS)
 }
 
 pub(super) async fn settle(
@@ -50,15 +56,18 @@ pub(super) async fn settle(
     route: &Route,
     settlement: Settlement,
     body: &mut Incoming,
-) -> Result<Vec<u8>> {
+) -> Result<Reply> {
     let (json, mut charge) = body::read(&call.context, body, MAX_REQUEST_BYTES).await?;
     let Receipts { receipts } =
         body::parse_json(&json, r#"{"receipts":["RECEIPT"]}"#).map_err(Error::invalid)?;
+    let Some(receipts) = receipts.filter(|receipts| !receipts.is_empty()) else {
+        return Ok(Reply::NothingToDo(DONE.to_vec()));
+    };
     let handles: Vec<_> = receipts.iter().map(|text| decode_receipt(text)).collect();
     let group = Resource::named(&route.group);
     let topic = Resource::named(&route.topic);
     let call = call.with_timeout(call.context.timings.http_timeout);
-    let results = settle_all(&call, &group, &topic, &handles, settlement, &mut charge).await?;
+    let results = settle_all(&call, &group, &topic, &handles, &settlement, &mut charge).await?;
     let mut stale = Vec::new();
     let mut cause = String::new();
     for (receipt, result) in receipts.into_iter().zip(results) {
@@ -72,7 +81,7 @@ pub(super) async fn settle(
         }
     }
     if stale.is_empty() {
-        return Ok(b"{}\n".to_vec());
+        return Ok(Reply::Admitted(DONE.to_vec()));
     }
     let message = format!(
         "the receipts in `stale` had no effect: {cause}. Use a receipt with the topic and group of its receive, and \

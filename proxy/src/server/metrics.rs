@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use minimq_common::monitoring::{Monitored, Series, Trouble, security_warnings};
+use minimq_common::monitoring::{Monitored, Series, Trouble};
 use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
 
 use crate::transport::port::ProxyState;
@@ -19,7 +19,7 @@ impl Monitored for ProxyState {
         for reason in self.unready_reasons() {
             problems.add(Impact::NotReady, ProblemKind::Proxy, Some(reason));
         }
-        problems.extend(security_warnings(None, &self.context.config.client_tls()));
+        problems.extend(self.warnings());
         problems
     }
 
@@ -55,11 +55,6 @@ impl Monitored for ProxyState {
                 "minimq_proxy_subscription_bytes",
                 "Size of the topics and filters that the proxy keeps for its clients",
                 self.context.memory.subscriptions.get(),
-            ),
-            (
-                "minimq_proxy_ignored_namespace_clients",
-                "Clients that set a namespace while grpcEnableNamespaces is off",
-                self.context.sessions.ignored_namespace_count(),
             ),
             (
                 "minimq_proxy_gateway_connections",
@@ -120,6 +115,13 @@ impl Monitored for EmbeddedProxy {
             return self.0.trouble();
         }
         Some(Trouble::new(self.0.local_problem()?).waiting())
+    }
+
+    fn problems(&self) -> ProblemList {
+        let mut problems = ProblemList::default();
+        problems.extend(self.trouble().map(Trouble::into_problem));
+        problems.extend(self.0.refused_balancer_warning());
+        problems
     }
 
     fn figures(&self, series: &mut Series<'_>) -> fmt::Result {

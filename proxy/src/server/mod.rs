@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use minimq_common::config::{Config, Invalid};
 use minimq_common::monitoring::{Monitored, Monitoring, Node};
+use minimq_protocol::internal::health::DismissalCause;
 use minimq_remoting::internal::{Dialer, Listener};
 use minimq_remoting::{Client, ClientConfig, NoServerRequests, TlsError, grpc_client, listen};
 use tokio_util::task::TaskTracker;
@@ -84,7 +85,7 @@ impl Proxy {
         let probe_client = connector.client(Arc::new(NoServerRequests))?;
         let local_brokers = connector.local_brokers.clone();
         let context = Context::new(config, timings, Arc::new(routes), connector);
-        let listener = Listener::from(listen(settings.listen_addr()?)?);
+        let listener = Listener::from(listen(settings.listen_addr())?);
         let address = listener.local_addr()?;
         let gateway = Gateway::new(
             &settings,
@@ -124,7 +125,7 @@ impl Proxy {
         let stopping = &context.stopping;
         start_accepting(proxy.clone(), listener, tasks.clone());
         if settings.grpc.gateway_enable {
-            tasks.spawn(proxy.gateway.clone().follow_topology(address));
+            tasks.spawn(proxy.gateway.clone().follow_topology());
         }
         tasks.spawn(
             stopping
@@ -171,8 +172,8 @@ impl Running {
         Arc::new(metrics::EmbeddedProxy(self.proxy.clone()))
     }
 
-    pub(crate) fn dismiss_clients(&self, is_dismissing: bool) {
-        self.proxy.gateway.dismissal.set(is_dismissing);
+    pub(crate) fn dismiss_clients(&self, cause: Option<DismissalCause>) {
+        self.proxy.gateway.dismissal.set(cause);
     }
 
     /// Like [`Running::stop`], but first serves for `grpcDrainMillis` with failing health checks, so that load

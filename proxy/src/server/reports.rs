@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use minimq_common::monitoring::security_warnings;
 use minimq_protocol::Command;
 use minimq_protocol::body::ProxyReport;
 use minimq_protocol::code::{request, response};
@@ -78,10 +77,8 @@ fn build_report(proxy: &ProxyState, address: SocketAddr) -> ProxyReport {
     report.version = env!("CARGO_PKG_VERSION").to_owned();
     report.connections = connections as i64;
     report.clients = clients as i64;
-    report.ignored_namespaces = proxy.context.sessions.ignored_namespace_count() as i64;
     report.is_stopping = proxy.draining.is_cancelled();
-    let warnings = security_warnings(None, &proxy.context.config.client_tls());
-    report.warnings = Some(warnings).filter(|warnings| !warnings.is_empty());
+    report.warnings = Some(proxy.warnings()).filter(|warnings| !warnings.is_empty());
     report.trouble = if connections.max(clients) >= limit {
         Some(format!(
             "it has {limit} connections or clients, no more are allowed (grpcMaxConnections)"

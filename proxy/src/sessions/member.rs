@@ -1,7 +1,6 @@
 //! The proxy's record of one producer or consumer.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
 
 use minimq_common::clock::Clock;
 use minimq_common::internal::{ByteCount, Charge};
@@ -84,8 +83,6 @@ pub(crate) struct Member {
     pub(crate) version: String,
     /// When this proxy first saw the client.
     started_ms: i64,
-    /// Whether the proxy has logged that it ignores this client's namespace (`grpcEnableNamespaces` is off).
-    pub(crate) has_warned_of_namespace: AtomicBool,
     /// The bytes charged against this client's memory limit for its topics and filters.
     pub(crate) subscription_bytes: ByteCount,
     pub(crate) activity: Mutex<Activity>,
@@ -114,7 +111,6 @@ impl Member {
             language,
             version,
             started_ms: Clock::system().now_ms(),
-            has_warned_of_namespace: AtomicBool::new(false),
             subscription_bytes: ByteCount::default(),
             activity: Mutex::default(),
             topics_changed: Notify::new(),

@@ -3,7 +3,7 @@
 //! connections end, because a load balancer may open a new connection for each call.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -143,13 +143,6 @@ impl Sessions {
         });
         all.insert(identity.clone(), Arc::downgrade(&session));
         Ok(session)
-    }
-
-    pub(crate) fn ignored_namespace_count(&self) -> usize {
-        let members = self.members().into_iter();
-        members
-            .filter(|member| member.has_warned_of_namespace.load(Ordering::Relaxed))
-            .count()
     }
 
     pub(crate) fn members(&self) -> Vec<Arc<Member>> {

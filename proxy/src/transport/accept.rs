@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use minimq_common::internal::UnidentifiedConnections;
 use minimq_remoting::internal::Listener;
-use minimq_remoting::is_due;
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::task::TaskTracker;
@@ -93,15 +92,8 @@ async fn serve(
         .await
     {
         Some(Ok(Some(client))) => protocols::serve(proxy, stream, client, permit).await,
-        Some(Err(error))
-            if is_due(
-                &proxy.last_header_warning,
-                proxy.context.timings.warning_interval,
-            ) =>
-        {
-            tracing::warn!(%peer, "PROXY protocol: a connection is refused: {error}");
-        }
-        // The proxy is stopping, the peer has sent nothing, or a warning was logged recently.
-        _ => {}
+        Some(Err(error)) => proxy.record_header_refusal(peer, &error),
+        // The proxy is stopping, or the peer has sent nothing.
+        None | Some(Ok(None)) => {}
     }
 }

@@ -22,7 +22,7 @@ use crate::wire::memory::CONNECTION_BYTES;
 
 pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
     let context = &connection.proxy.context;
-    let read_timeout = context.timings.request_read_timeout;
+    let read_timeout = context.timings.http_idle;
     // hyper's refusal of a malformed request gives no reason. Withhold it, so that a better one can be written below.
     stream.correction = Correction::WithholdEmptyRefusal;
     let mut serving = http1::Builder::new()
@@ -59,6 +59,8 @@ pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
             let response = count(connection, refusal);
             write_last(&mut stream, response).await?;
         }
+        // A client's pool sees this, and connects again. Otherwise its next request would be discarded below.
+        stream.shutdown().await?;
         // Read and discard the rest of the request, because many clients read the answer only after they have written
         // everything. Closing a socket with unread bytes would reset it, and the client would not learn why an
         // oversized request was refused.
@@ -96,6 +98,5 @@ async fn write_last(stream: &mut Stream, response: Response<Vec<u8>>) -> io::Res
         response.body().len()
     );
     let bytes = [head.as_bytes(), response.body()].concat();
-    stream.write_all(&bytes).await?;
-    stream.shutdown().await
+    stream.write_all(&bytes).await
 }

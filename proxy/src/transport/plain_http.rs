@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http::{Request, Response, StatusCode, Version};
+use http::header::CONNECTION;
+use http::{HeaderValue, Request, Response, StatusCode, Version};
 use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use tokio::time::{Instant, timeout_at};
 
 use crate::http::dispatch::{Answer, handle_request};
@@ -19,22 +20,20 @@ pub(super) fn answer(
     request: Request<Incoming>,
 ) -> BoxFuture<'static, Result<Response<Full<Bytes>>, Infallible>> {
     Box::pin(async move {
-        // Only POST requests reach a broker, so only their success shows that the client has a permission.
-        let is_post = request.method() == http::Method::POST;
         let is_http2 = request.version() == Version::HTTP_2;
         let read_deadline = Instant::now() + connection.proxy.context.timings.request_read_timeout;
         let (head, mut body) = request.into_parts();
         let request = Request::from_parts(head, &mut body);
         // The call stays open until its body is discarded, so that a stalled upload counts towards the limits.
         let call = connection.open_call();
-        let answer = match &call {
+        let mut answer = match &call {
             Ok(_) => handle_request(&connection.shared, connection.peer, request).await,
             Err(reason) => {
                 Answer::before_routing(Error::new(ErrorName::TooManyRequests, reason.clone()))
             }
         };
         match answer.response.status() {
-            StatusCode::OK if is_post => connection.admit_http(),
+            StatusCode::OK if answer.is_admitted => connection.admit_http(),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
                 // Notify the connection's task, which may evict the connection if the proxy is at its connection limit.
                 connection.shared.clients.refused.notify_one();
@@ -45,6 +44,11 @@ pub(super) fn answer(
         // stream error in place of the refusal, so wait for that end.
         if is_http2 {
             _ = timeout_at(read_deadline, discard_rest(body)).await;
+        } else if call.is_err() || !answer.response.status().is_success() && !body.is_end_stream() {
+            // The connection is over a limit, or the rest of the request may not have been read. It ends then, and a
+            // client that learnt that only afterwards could have sent its next request already.
+            let headers = answer.response.headers_mut();
+            headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
         let responses = &connection.shared.responses;
         let response = count(&connection, answer);

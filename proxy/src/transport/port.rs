@@ -5,6 +5,8 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use minimq_common::monitoring::tls_warning;
+use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 use minimq_remoting::tls::Acceptor;
 use minimq_remoting::{TlsError, is_due};
 use parking_lot::Mutex;
@@ -28,7 +30,9 @@ pub(crate) struct ProxyState {
     /// protocol header.
     last_failure_warning: Mutex<Option<Instant>>,
     pub(super) last_limit_warning: Mutex<Option<Instant>>,
-    pub(super) last_header_warning: Mutex<Option<Instant>>,
+    last_header_warning: Mutex<Option<Instant>>,
+    /// When the proxy last refused a connection for its PROXY protocol header, and why.
+    last_header_refusal: Mutex<Option<(Instant, String)>>,
     /// Cancelled when shutdown begins: health checks then fail, but calls are still served.
     pub(crate) draining: CancellationToken,
 }
@@ -44,6 +48,7 @@ impl ProxyState {
             last_failure_warning: Mutex::default(),
             last_limit_warning: Mutex::default(),
             last_header_warning: Mutex::default(),
+            last_header_refusal: Mutex::default(),
             draining: CancellationToken::new(),
             context,
         })
@@ -73,6 +78,35 @@ impl ProxyState {
     pub(crate) fn local_problem(&self) -> Option<String> {
         minimq_common::tls::trouble(&*self.context.config)
             .or_else(|| self.reachability.local_problem())
+    }
+
+    pub(super) fn record_header_refusal(&self, peer: SocketAddr, cause: &dyn Display) {
+        if is_due(
+            &self.last_header_warning,
+            self.context.timings.warning_interval,
+        ) {
+            tracing::warn!(%peer, "PROXY protocol: a connection is refused: {cause}");
+        }
+        let reason = format!(
+            "a connection from {} is refused for the PROXY protocol: {cause}",
+            peer.ip()
+        );
+        *self.last_header_refusal.lock() = Some((Instant::now(), reason));
+    }
+
+    pub(crate) fn warnings(&self) -> Vec<Problem> {
+        let of_tls = tls_warning(&self.context.config.client_tls());
+        of_tls
+            .into_iter()
+            .chain(self.refused_balancer_warning())
+            .collect()
+    }
+
+    /// A balancer whose checks are refused lets no client through. Anybody can send such a header, so this only warns.
+    pub(crate) fn refused_balancer_warning(&self) -> Option<Problem> {
+        let (at, reason) = self.last_header_refusal.lock().clone()?;
+        (at.elapsed() < self.context.timings.header_refusal_memory)
+            .then(|| Problem::new(Impact::Warning, ProblemKind::Proxy, reason))
     }
 
     pub(super) fn log_connection_failure(&self, peer: SocketAddr, cause: &dyn Display) {

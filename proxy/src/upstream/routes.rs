@@ -52,6 +52,8 @@ impl Broker {
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Route {
     pub(crate) brokers: Vec<Broker>,
+    /// Why the name server cannot give the route yet, although the topic may exist.
+    pending_reason: Option<String>,
 }
 
 impl Route {
@@ -89,6 +91,7 @@ impl Route {
         });
         Self {
             brokers: brokers.collect(),
+            pending_reason: None,
         }
     }
 
@@ -230,7 +233,7 @@ impl Routes {
 
     async fn fetch_registered_route(&self, topic: &str) -> Result<Route> {
         // Also ask for the sets that are down, because a proxy that starts during an outage must map message groups to
-        // the same queues as the other proxies. Name servers know these sets only for ordered topics in the catalog.
+        // the same queues as the other proxies.
         let mut request = Command::request(request::GET_ROUTEINFO_BY_TOPIC)
             .with_ext("topic", topic)
             .with_ext(WITH_ABSENT_SETS, "true");
@@ -240,6 +243,10 @@ impl Routes {
         let answer = self.call_name_server(request).await?;
         match answer.code {
             response::TOPIC_NOT_EXIST => Ok(Route::default()),
+            response::SERVICE_NOT_AVAILABLE => Ok(Route {
+                pending_reason: Some(answer.remark().to_owned()),
+                ..Route::default()
+            }),
             _ => Ok(Route::new(
                 &TopicRouteData::from_json(&answer.body).map_err(|_| unexpected_answer(&answer))?,
             )),
@@ -277,6 +284,11 @@ impl Routes {
                 })
                 .collect();
             route.brokers.extend(absent);
+        }
+        if let Some(reason) = route.pending_reason.take()
+            && route.brokers.is_empty()
+        {
+            return Err(Refusal::transient(reason));
         }
         self.remove_inactive_write_queues(&mut route).await?;
         route.brokers.sort_by(|a, b| a.name.cmp(&b.name));
