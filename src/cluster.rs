@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
-use minimq_common::config::Sources;
+use minimq_common::config::{Invalid, Sources};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::data::{Data, DataFolder, LOG_FILE_SIZE};
@@ -158,6 +158,13 @@ impl ClusterBuilder {
         let mut security = Security::of(&first_broker);
         let folder = DataFolder::open(&self.data, &broker_name(0))?;
         self.prepare_catalog(&folder, &mut security)?;
+        if !self.host.is_loopback() {
+            self.name_server_setup.users = security
+                .protect_name_servers(&first_broker.get())
+                .map_err(|reason| {
+                    ClusterError::NameServer(Invalid::new("--host", reason).into())
+                })?;
+        }
         if let Some(warning) = security.warning() {
             tracing::warn!("{warning}");
         }

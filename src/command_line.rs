@@ -37,7 +37,7 @@ const MAX_BROKERS: i64 = 20;
     version,
     about = "A whole mini-MQ cluster in one process: name server and brokers, on loopback.",
     args_conflicts_with_subcommands = true,
-    after_help = "Examples:\n  minimq --port 20000\n  minimq --memory --port 0\n  \
+    after_help = "Examples:\n  minimq --port 20000\n  minimq --memory --port 0 --json\n  \
                   minimq node --peers mq1,mq2,mq3 --key cluster.key"
 )]
 struct Options {
@@ -61,6 +61,9 @@ struct Options {
     /// 10921, … for brokers.
     #[arg(long, value_name = "PORT", alias = "port-base", value_parser = clap::value_parser!(u16).range(..=MAX_PORT))]
     port: Option<u16>,
+    /// When the cluster is ready, print its addresses as one line of JSON. Nothing else goes to standard output.
+    #[arg(long)]
+    json: bool,
     /// Properties file with broker keys.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -330,11 +333,18 @@ fn start(options: &Options) -> Result<(), String> {
         .enable_all()
         .build()
         .map_err(|error| format!("cannot start: {error}"))?;
+    let report = |line: &str| {
+        if options.json {
+            eprintln!("{line}");
+        } else {
+            ready::announce(line);
+        }
+    };
     runtime.block_on(async {
         let shutdown = Shutdown::new();
         shutdown.on_signals().map_err(|error| format!("cannot listen for signals: {error}"))?;
         if options.name_servers > 1 && options.replicas > 1 {
-            ready::announce("the name servers elect the masters, which takes about 10 s");
+            report("the name servers elect the masters, which takes about 10 s");
         }
         let cluster = builder.start().await.map_err(|error| error.to_string())?;
         if let Some(file) = &options.apply {
@@ -371,11 +381,21 @@ fn start(options: &Options) -> Result<(), String> {
             )
         };
         if is_tls_enforced {
-            ready::announce("TLS is enforced: add --tls to the commands below");
+            report(match config.get().tls_cert {
+                Some(_) => "TLS is enforced: add --tls-ca FILE to the commands below",
+                None => {
+                    "TLS is enforced, with a generated certificate that nobody can check: set \
+                     MINIMQ_TLS_CLIENT_AUTHSERVER=false, and add --tls to the commands below"
+                }
+            });
         }
-        ready::announce(ready_message(&cluster, console.as_ref(), started));
+        if options.json {
+            ready::announce(addresses(&cluster, console.as_ref()));
+        } else {
+            ready::announce(ready_message(&cluster, console.as_ref(), started));
+        }
         shutdown.requested().await;
-        ready::announce("stopping");
+        report("stopping");
         drop(console);
         cluster.stop_checked().await
     })
@@ -400,6 +420,19 @@ fn explain_addresses(cluster: &Cluster, advertised: Option<String>) {
         "Clients that ask at the name server's own port will connect to {}. The key brokerIP1 changes that address",
         cluster.brokers().join(", ")
     );
+}
+
+fn addresses(cluster: &Cluster, console: Option<&Console>) -> serde_json::Value {
+    serde_json::json!({
+        "nameServer": cluster.name_server(),
+        "brokers": cluster.brokers(),
+        "slaves": cluster.slaves(),
+        "filterServers": cluster.filter_servers(),
+        "proxy": cluster.proxy(),
+        "metrics": cluster.metrics(),
+        "console": console.map(Console::address),
+        "data": cluster.data().to_string_lossy(),
+    })
 }
 
 fn ready_message(cluster: &Cluster, console: Option<&Console>, started: Instant) -> String {

@@ -43,7 +43,11 @@ fn query_readiness(port: u16) -> io::Result<String> {
     {
         return Ok(answer);
     }
-    let config = ClientTls::default().to_rustls().map_err(io::Error::other)?;
+    let unverified = ClientTls {
+        auth_server: false,
+        ..ClientTls::default()
+    };
+    let config = unverified.to_rustls().map_err(io::Error::other)?;
     let name = ServerName::from(IpAddr::from(Ipv4Addr::LOCALHOST));
     let connection = rustls::ClientConnection::new(config, name).map_err(io::Error::other)?;
     get_readyz(rustls::StreamOwned::new(connection, connect(port)?))

@@ -161,7 +161,11 @@ mod role {
         pub(crate) async fn drain_and_stop(self) {}
     }
 
-    pub(crate) fn dismiss_clients(_: &Running, _dismisses: bool) {}
+    pub(crate) fn dismiss_clients(
+        _: &Running,
+        _: Option<minimq_protocol::internal::health::DismissalCause>,
+    ) {
+    }
 
     pub(crate) fn start(_: &BrokerConfig, _: &LocalBrokers, _: bool) -> Result<Running, String> {
         Err(

@@ -9,7 +9,7 @@
 
 use minimq_broker::BrokerConfig;
 use minimq_broker::internal::{own_account, users_folder};
-use minimq_client::Credentials;
+use minimq_client::{ClientTls, Credentials};
 use minimq_common::acl::internal::{USERS_FILE, UserSettings};
 use minimq_common::acl::{AccessControl, AclSettings};
 use minimq_common::clock::Clock;
@@ -41,6 +41,10 @@ impl Security {
                 .map(|(name, secret)| Credentials::new(name, &secret)),
             ..Self::default()
         };
+        // `trust_own_roles` may have set this key, which then does not count as explicit.
+        if broker_config.client_tls.auth_server == Some(false) {
+            security.tls.push(setting("tls.client.authServer", false));
+        }
         if broker_config.broker.acl_enable && signs_as_admin(&broker_config) {
             security.name_server_settings = account_settings(&broker_config);
         }
@@ -75,6 +79,15 @@ impl Security {
             "access control does not cover the name servers, so anyone who reaches them can change routes. To close \
              them, set aclEnable=true, and name an admin account of aclFile in accessKey and secretKey",
         )
+    }
+}
+
+/// Lets the roles of one process reach each other over TLS without a CA. They connect to nothing else, so no stranger
+/// can answer. A CA that the operator has given is checked all the same.
+pub(crate) fn trust_own_roles(broker: &mut BrokerConfig) {
+    let tls = ClientTls::of_server(minimq_common::tls::values(broker));
+    if (tls.enable || broker.server.use_tls) && tls.trust_cert_path.is_none() {
+        broker.client_tls.auth_server.get_or_insert(false);
     }
 }
 

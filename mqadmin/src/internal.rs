@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 pub use crate::commands::nouns::cluster_catalog::join_catalog;
-pub use crate::connection::credentials::password_in_file;
+pub use crate::connection::credentials::{credentials_text, password_in_file};
 use crate::console::Console;
 
 /// Starts the web console on the address `bind`. `tls` has TLS settings as (key, value) pairs. With `needs_login`,

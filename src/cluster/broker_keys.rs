@@ -15,6 +15,7 @@ use crate::defaults::broker_name;
 use crate::error::ClusterError;
 use crate::key_values::{Settings, setting};
 use crate::ports::Ports;
+use crate::security;
 
 pub(super) struct BrokerPlan<'a> {
     pub(super) folder: &'a Path,
@@ -68,7 +69,9 @@ impl ClusterBuilder {
             },
             objection: &|key, value| self.why_ignored(key, value),
         };
-        Ok(sources.load(access)?)
+        let config = sources.load(access)?;
+        config.override_with(security::trust_own_roles);
+        Ok(config)
     }
 
     pub(super) fn advertised_host(&self) -> IpAddr {
@@ -90,7 +93,7 @@ impl ClusterBuilder {
         } else {
             "ASYNC_MASTER"
         };
-        vec![
+        let mut presets = vec![
             setting("brokerName", name),
             setting("namesrvAddr", &plan.name_servers),
             setting("bindAddress", self.host),
@@ -113,7 +116,12 @@ impl ClusterBuilder {
             setting("brokerRole", role),
             setting("enableControllerMode", self.elects_masters()),
             setting("logLevel", "warn"),
-        ]
+        ];
+        if self.data == Data::Temporary {
+            // No later start opens this folder, so a sync would protect nothing.
+            presets.push(setting("flushDiskType", "ASYNC_FLUSH"));
+        }
+        presets
     }
 
     /// Returns the reason if the cluster ignores a key that the user has set. The user's file or environment is often

@@ -115,7 +115,7 @@ impl Tour {
         );
         let (consumer, seen) = start_recording(consumer, sequence_id).await?;
         self.wait_for_zero_lag(FILTERED_GROUP, &consumer).await?;
-        consumer.shutdown().await;
+        consumer.stop().await.map_err(error_text)?;
         // The filter keeps the multiples of 3 among the new ids, 100 to 119.
         let expected = [102, 105, 108, 111, 114, 117];
         check(seen.sorted() == expected, || {
@@ -181,7 +181,7 @@ impl Tour {
         consumer: &minimq_client::PushConsumer,
     ) -> Result<(), String> {
         poll_until("the group has passed all messages", async || {
-            consumer.commit().await;
+            consumer.commit().await.ok()?;
             self.lag_of(group).await.ok().filter(|lag| *lag == 0)
         })
         .await

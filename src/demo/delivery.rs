@@ -17,11 +17,7 @@ impl Tour {
     pub(super) async fn ordered(&self) -> StepResult {
         let steps = ["created", "paid", "shipped"];
         let producer = self.client.producer("demo-orders-producer");
-        let producer = producer
-            .strict_order(true)
-            .build()
-            .await
-            .map_err(error_text)?;
+        let producer = producer.build().await.map_err(error_text)?;
         for step in steps {
             for order in ["order-1", "order-2"] {
                 let message = Message::new("DemoOrders", step).key(order);
@@ -48,7 +44,7 @@ impl Tour {
                 .await
                 .map_err(error_text)?;
         seen.wait(6).await?;
-        consumer.shutdown().await;
+        consumer.stop().await.map_err(error_text)?;
         producer.shutdown().await;
         let all = seen.all();
         for order in ["order-1", "order-2"] {
@@ -72,7 +68,7 @@ impl Tour {
         let admin = self.client.admin();
         for broker in self.cluster.brokers() {
             admin
-                .create_topic_with(broker, &topic, "+dedup.window=120")
+                .create_topic(broker, &topic)
                 .await
                 .map_err(error_text)?;
         }
@@ -121,7 +117,7 @@ impl Tour {
         let waited_ms = |message: &Delivery| message.stored_ms() - message.born_ms();
         let (consumer, seen) = start_recording(consumer, waited_ms).await?;
         seen.wait(1).await?;
-        consumer.shutdown().await;
+        consumer.stop().await.map_err(error_text)?;
         producer.shutdown().await;
         let (after, expected) = (seen.all()[0], TIMER_DELAY.as_millis() as i64);
         check(after >= expected, || {
@@ -151,7 +147,7 @@ impl Tour {
             producer.send(message).await.map_err(error_text)?;
         }
         seen.wait(3).await?;
-        consumer.shutdown().await;
+        consumer.stop().await.map_err(error_text)?;
         producer.shutdown().await;
         let all = seen.all();
         let received: Vec<&str> = all.iter().map(|(_, body)| body.as_str()).collect();
@@ -206,7 +202,7 @@ impl Tour {
             consumer_from_beginning(&self.client, "demo-transactions", topic, Filter::all());
         let (consumer, seen) = start_recording(consumer, body).await?;
         seen.wait(2).await?;
-        consumer.shutdown().await;
+        consumer.stop().await.map_err(error_text)?;
         producer.shutdown().await;
         check(seen.sorted() == ["committed", "left open"], || {
             format!("{:?} were delivered", seen.sorted())

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use minimq_client::{Client, Filter, Message, SendStatus};
+use minimq_client::{Client, Filter, Message};
 use minimq_protocol::internal::MASTER_ID;
 
 use super::seen::{body, consumer_from_beginning, start_recording};
@@ -39,16 +39,12 @@ impl Broker {
                 folder.join(format!("broker-{id}")).display()
             ),
             "brokerName=broker-a".to_owned(),
-            "brokerRole=SYNC_MASTER".to_owned(),
             "enableControllerMode=true".to_owned(),
-            // `minimq node` sets this too. Without it, a failover is slower.
-            "minInSyncReplicas=2".to_owned(),
             "listenPort=0".to_owned(),
             "bindAddress=127.0.0.1".to_owned(),
             "brokerIP1=127.0.0.1".to_owned(),
             "mappedFileSizeCommitLog=16777216".to_owned(),
             "diskSpaceWarningLevelRatio=100".to_owned(),
-            "diskSpaceCleanForciblyRatio=100".to_owned(),
             "logLevel=error".to_owned(),
         ];
         let mut command = Command::new(executable);
@@ -127,7 +123,7 @@ pub(crate) async fn run() -> Result<bool, String> {
             let body = sent.next_number.to_string();
             sent.next_number += 1;
             match producer.send(Message::new(TOPIC, body.clone())).await {
-                Ok(receipt) if receipt.status == SendStatus::Stored => {
+                Ok(_) => {
                     first_ack.get_or_insert_with(Instant::now);
                     sent.acknowledged.insert(body);
                 }
@@ -174,7 +170,7 @@ pub(crate) async fn run() -> Result<bool, String> {
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
     producer.shutdown().await;
     client.shutdown().await;
     drop(brokers);

@@ -42,7 +42,7 @@ impl Tour {
         let expected = every_third_ids();
         seen.wait(expected.len()).await?;
         self.wait_for_zero_lag(FILTERED_GROUP, &consumer).await?;
-        consumer.shutdown().await;
+        consumer.stop().await.map_err(error_text)?;
         check_received(&seen, &expected)?;
         Ok(format!(
             "{} of {MESSAGES} messages came, SequenceId 12, 15, … 99; the other {} never left the broker's machine",
@@ -75,7 +75,7 @@ impl Tour {
         let mut counts = Vec::new();
         for (client, consumer, seen, expected) in running {
             seen.wait(expected.len()).await?;
-            consumer.shutdown().await;
+            consumer.stop().await.map_err(error_text)?;
             client.shutdown().await;
             check_received(&seen, &expected)?;
             counts.push(seen.len());
@@ -103,7 +103,7 @@ impl Tour {
         let expected = Vec::from_iter(0..=10);
         seen.wait(expected.len()).await?;
         self.wait_for_zero_lag(group, &consumer).await?;
-        consumer.shutdown().await;
+        consumer.stop().await.map_err(error_text)?;
         check_received(&seen, &expected)?;
         Ok(format!(
             "a consumer that asked for everything got the {} messages that affordable@{version} keeps at {}",
@@ -117,7 +117,7 @@ impl Tour {
         let consumer = consumer_from_beginning(&self.client, "demo-sql", TOPIC, filter);
         let (consumer, seen) = start_recording(consumer, sequence_id).await?;
         seen.wait(5).await?;
-        consumer.shutdown().await;
+        consumer.stop().await.map_err(error_text)?;
         check_received(&seen, &[40, 41, 42, 43, 44])?;
         Ok("the broker itself picked SequenceId 40 … 44".to_owned())
     }

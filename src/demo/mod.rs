@@ -124,7 +124,7 @@ pub(crate) async fn run() -> Result<bool, String> {
         "ordered",
         &tour.ordered().await,
         concat!(
-            r#"builder.strict_order(true); producer.send_keyed("order-1", message).await?; "#,
+            r#"producer.send_keyed("order-1", message).await?; "#,
             r#"consumer.run_ordered(handler).await?"#,
         ),
     );
@@ -146,7 +146,7 @@ pub(crate) async fn run() -> Result<bool, String> {
     report.print(
         "no duplicates",
         &tour.no_duplicates().await,
-        "mqadmin topic create DemoOnce --set dedup.window=120; mqadmin topic produce DemoOnce paid --dedup-id order-17",
+        "mqadmin topic create DemoOnce; mqadmin topic produce DemoOnce paid --dedup-id order-17",
     );
     report.print(
         "lag",

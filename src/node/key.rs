@@ -12,7 +12,7 @@ use clap::ValueEnum;
 use minimq_client::Credentials;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 use minimq_common::user_text;
-use minimq_mqadmin::internal::password_in_file;
+use minimq_mqadmin::internal::{credentials_text, password_in_file};
 use minimq_protocol::hex;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use ring::rand::{SecureRandom, SystemRandom};
@@ -298,10 +298,7 @@ pub(super) fn create(path: &Path) -> Result<String, KeyError> {
     let admin_file_status = if admin.exists() {
         "stays as it is, with your password"
     } else {
-        let account = format!(
-            "accessKey: {ADMIN}\nsecretKey: \"{}\"\n",
-            key.admin_password
-        );
+        let account = credentials_text(ADMIN, &key.admin_password);
         replace_file(&admin, &account, Readers::Owner)?;
         "has the first password"
     };

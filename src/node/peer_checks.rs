@@ -173,8 +173,8 @@ impl<'s> PeerChecker<'s> {
         let outcome = tokio::time::timeout(CONNECT_TIMEOUT, handshake)
             .await
             .ok()?;
-        match outcome.err()?.downcast::<rustls::Error>() {
-            Ok(rustls::Error::InvalidCertificate(error)) => Some(error),
+        match outcome.err()?.get_ref()?.source()?.downcast_ref() {
+            Some(rustls::Error::InvalidCertificate(error)) => Some(error.clone()),
             _ => None,
         }
     }

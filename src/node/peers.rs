@@ -33,10 +33,7 @@ impl FromStr for PeerList {
     type Err = String;
 
     fn from_str(list: &str) -> Result<Self, String> {
-        let parts = list
-            .split([',', ';'])
-            .map(str::trim)
-            .filter(|part| !part.is_empty());
+        let parts = minimq_protocol::internal::address_list(list);
         let peers: Vec<ListedPeer> = parts.map(str::parse).collect::<Result<_, _>>()?;
         match peers.is_empty() {
             true => Err("name the machines, as in mq1,mq2,mq3".to_owned()),

@@ -9,7 +9,8 @@ use minimq_broker::broker::Running;
 use minimq_broker::internal::{Membership, health, membership};
 use minimq_common::ready;
 use minimq_mqadmin::Console;
-use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
+use minimq_protocol::internal::health::{DismissalCause, Impact, ProblemKind, ProblemList};
+use minimq_protocol::internal::standby::FENCED;
 use minimq_protocol::name::AUTO_CREATE_TOPIC;
 
 use super::copies::CopiesAdjuster;
@@ -110,7 +111,7 @@ impl<'s> ReadinessMonitor<'s> {
                 .chain(health(broker).problems);
             match by_priority.find(|problem| problem.impact == Impact::NotReady) {
                 Some(problem) => self.announce_if_persistent(problem.reason),
-                None => self.on_first_ready(roles).await,
+                None => self.on_first_ready(roles, &member).await,
             }
         }
     }
@@ -182,7 +183,7 @@ impl<'s> ReadinessMonitor<'s> {
         }
     }
 
-    async fn on_first_ready(&mut self, roles: &Roles<'_>) {
+    async fn on_first_ready(&mut self, roles: &Roles<'_>, member: &Membership) {
         let settings = self.settings;
         roles.wait_for_filter_server().await;
         if !settings.options.no_console {
@@ -197,6 +198,9 @@ impl<'s> ReadinessMonitor<'s> {
         }
         self.has_been_ready = true;
         welcome::announce_ready(settings, self.console.as_ref(), self.started.elapsed());
+        if member.is_fenced {
+            ready::announce(format_args!("warning: {FENCED}"));
+        }
     }
 }
 
@@ -211,7 +215,11 @@ async fn watch_isolation(roles: &Roles<'_>) -> Infallible {
         }
         let is_cut_off = last_in_touch.elapsed() >= CUT_OFF_AFTER;
         roles.is_cut_off.set(is_cut_off);
-        roles.dismiss_clients(is_cut_off || member.is_some_and(|member| member.is_fenced));
+        roles.dismiss_clients(match member {
+            _ if is_cut_off => Some(DismissalCause::CutOff),
+            Some(member) if member.is_fenced => Some(DismissalCause::Fenced),
+            _ => None,
+        });
         tokio::time::sleep(INTERVAL_WHEN_READY).await;
     }
 }

@@ -9,7 +9,7 @@ use minimq_broker::BrokerConfig;
 use minimq_broker::internal::{LocalBrokers, declare_deployment, start_in_node};
 use minimq_common::config::{Config, Origin};
 use minimq_namesrv::internal::Ending;
-use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
+use minimq_protocol::internal::health::{DismissalCause, Impact, ProblemKind, ProblemList};
 use tokio::sync::watch;
 
 use super::options::Options;
@@ -181,10 +181,10 @@ impl<'s> Roles<'s> {
         }
     }
 
-    /// While `dismisses` is set, the proxy ends its clients' connections, so that they move to other nodes.
-    pub(super) fn dismiss_clients(&self, dismisses: bool) {
+    /// While there is a cause, the proxy ends its clients' connections, so that they move to other nodes.
+    pub(super) fn dismiss_clients(&self, cause: Option<DismissalCause>) {
         if let Some(proxy) = &self.proxy {
-            crate::proxy::dismiss_clients(proxy, dismisses);
+            crate::proxy::dismiss_clients(proxy, cause);
         }
     }
 

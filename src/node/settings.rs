@@ -58,7 +58,13 @@ impl Settings<'_> {
     pub(super) fn tls_settings(&self) -> Pairs {
         let mode = self.options.setting("tls.server.mode");
         if self.key.is_none() {
-            return Vec::from_iter(mode.map(|mode| setting("tls.server.mode", mode)));
+            // With `--insecure`, each role generates a certificate, which nobody can verify.
+            return mode.map_or_else(Vec::new, |mode| {
+                vec![
+                    setting("tls.server.mode", mode),
+                    setting("tls.client.authServer", false),
+                ]
+            });
         }
         vec![
             setting("tls.server.mode", mode.unwrap_or("enforcing")),
@@ -102,8 +108,6 @@ impl Settings<'_> {
             // Always start with a majority, because `quickFailover` takes effect only if this value is above 1 when the
             // broker starts. If new peers are still copying the log, the node lowers the value afterwards.
             setting(MIN_IN_SYNC, topology.majority()),
-            setting("flushDiskType", "SYNC_FLUSH"),
-            setting("cleanFileForciblyEnable", false),
             setting("mappedFileSizeCommitLog", LOG_FILE_SIZE),
             setting("traceTopicEnable", true),
             setting("autoDeleteUnusedStats", true),
@@ -135,9 +139,9 @@ impl Settings<'_> {
             setting("storePathRootDir", self.folder.store().display()),
         ];
         derived.extend(self.tls_settings());
+        derived.push(setting("authenticationEnabled", self.key.is_some()));
         if let Some(key) = &self.key {
             derived.extend([
-                setting("authenticationEnabled", true),
                 setting("authorizationEnabled", true),
                 setting("accessKey", key.active.account()),
                 setting("secretKey", &key.active.secret),

@@ -197,11 +197,9 @@ fn parsers() -> impl Iterator<Item = Command> {
 /// Alternative command names: those of RocketMQ's `mqadmin`, and those that people are likely to try.
 const ALIASES: &[(&str, &str)] = &[
     ("deleteAccessConfig", "deleteAclConfig"),
-    ("createTopic", "updateTopic"),
     ("listTopics", "topicList"),
     ("topics", "topicList"),
     ("describeTopic", "topicStatus"),
-    ("createGroup", "updateSubGroup"),
     ("deleteGroup", "deleteSubGroup"),
     ("listGroups", "groupList"),
     ("groups", "groupList"),

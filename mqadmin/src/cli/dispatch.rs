@@ -1,6 +1,6 @@
 //! Resolves a command line to a command. A flat name may be typed as two words, and then looks like a noun and a verb.
-//! The rest of the line decides which is meant: `topic create Orders` is the verb, while `topic create -t Orders` is
-//! the flat `createTopic`, an alias of `updateTopic`.
+//! The rest of the line decides which is meant: `topic status Orders` is the verb, while `topic status -t Orders` is
+//! the flat `topicStatus`.
 
 use std::io::IsTerminal;
 
@@ -120,6 +120,8 @@ pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
             !looks_like_verb || has_two_word_name
         });
     };
+    // `topic update` means `topic alter`, which keeps the settings that `updateTopic` would reset.
+    let flat = flat.filter(|_| verb.name != "topic alter");
     // The line is ambiguous only if, read as a flat command, it gives another command or other arguments.
     let Some(flat) = flat.filter(|flat| flat.spec.name != verb.spec.name || flat.words != words)
     else {
@@ -190,8 +192,9 @@ mod tests {
     #[test]
     fn guesses_are_understood_and_flat_commands_keep_their_lines() {
         for (typed, meant) in [
-            ("topic create -t T", "updateTopic"),
-            ("topic create -t T -r many", "updateTopic"),
+            ("topic create -t T", "topic create"),
+            ("topic update -t T", "topic alter"),
+            ("group create -g G", "group create"),
             ("topic describe -t T", "topicStatus"),
             ("topic status --help", "topicStatus"),
             ("group describe", "consumerProgress"),

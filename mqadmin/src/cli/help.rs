@@ -105,6 +105,16 @@ const OPTION_TIPS: &[OptionTip] = &[
         instead: "a topic gets its retention as in `mqadmin topic alter Orders --retention 30d`",
     },
     OptionTip {
+        noun: "topic",
+        guesses: &["-t", "--topic"],
+        instead: "the name follows the verb, as in `mqadmin topic create Orders`",
+    },
+    OptionTip {
+        noun: "group",
+        guesses: &["-g", "--groupName"],
+        instead: "the name follows the verb, as in `mqadmin group create billing`",
+    },
+    OptionTip {
         noun: "cluster",
         guesses: &["--retention"],
         instead: "retention is a setting, as in `mqadmin cluster alter --set fileReservedTime=7d`",
@@ -123,7 +133,7 @@ pub(crate) fn overview() -> String {
         // Spread the verbs evenly over as few lines as possible.
         let per_line = verbs.len().div_ceil(verbs.len().div_ceil(VERBS_PER_LINE));
         let lines = Vec::from_iter(verbs.chunks(per_line).map(|line| line.join(" ")));
-        format!("  {:<8} {}\n", noun.name, lines.join("\n           "))
+        format!("  {:<11} {}\n", noun.name, lines.join("\n              "))
     }));
     format!(
         "usage: mqadmin NOUN VERB [NAME] [-n HOST:PORT | --context NAME] [--json]
@@ -134,8 +144,7 @@ pub(crate) fn overview() -> String {
 
 Example: mqadmin topic create Orders --queues 4 --retention 30d
 'mqadmin NOUN' explains the verbs, and 'mqadmin NOUN VERB --help' the options.
-'mqadmin help options' lists the options of every command.
-'mqadmin help' lists all other commands, including those of RocketMQ's tool.
+'mqadmin help' lists all other commands, 'mqadmin help options' shared options.
 "
     )
 }
@@ -203,7 +212,13 @@ pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
             .and_then(|word| first_command_with_verb(word))
     };
     let first_as_inexact_verb = || NOUNS.iter().find_map(|noun| suggest_verb(noun, first_word));
+    // By their spelling, `createTopic` and `createGroup` would lead to commands that reset what exists.
+    let first_as_creation = || {
+        let noun = Noun::named(first_word.to_ascii_lowercase().strip_prefix("create")?)?;
+        suggest_verb(noun, "create")
+    };
     let suggestion = first_command_with_verb(first_word)
+        .or_else(first_as_creation)
         .or_else(first_as_misspelt_noun)
         .or_else(second_as_verb)
         .or_else(|| {

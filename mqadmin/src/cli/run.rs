@@ -155,7 +155,7 @@ fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style:
         {
             warn(&format!("mqadmin {}: warning: {warning}", call.name));
         }
-        confirm(call, effect, &common, &matches)?;
+        confirm(call, (effect, precheck_report.effect()), &common, &matches)?;
     }
     for warning in ineffective_option_warnings(spec.run.mode(), &common, &line) {
         warn(&format!("mqadmin {}: warning: {warning}", call.name));
@@ -243,6 +243,8 @@ fn execute(
     let outcome = runtime.block_on(async {
         let tls = TlsKeys::from_args(&common)?;
         let cx = Context::connect(common, &tls).await?;
+        let is_noun_verb = name.contains(' ');
+        cx.reach.expects_brokers.set(is_noun_verb);
         let mut matches = matches.clone();
         if matches!(call.spec.run.mode(), Mode::Online | Mode::Endless(_)) {
             let clusters = cx.discover().await;
@@ -309,9 +311,10 @@ fn with_dry_run_plan(cx: &Context, report: Report) -> Report {
     }
 }
 
+/// `effect` is that of the command in general, and `counts` what the precheck has found.
 fn confirm(
     call: &Invocation<'_>,
-    effect: &str,
+    (effect, counts): (&str, Option<&str>),
     common: &CommonArgs,
     matches: &ArgMatches,
 ) -> Result<(), Failure> {
@@ -331,7 +334,10 @@ fn confirm(
                 .map(|saved| format!("context={}", saved.name)),
         )
         .collect();
-    confirmation::ask(&format!("This {effect} ({})", options.join(", ")))
+    let counts = counts
+        .map(|counts| format!(". {counts}"))
+        .unwrap_or_default();
+    confirmation::ask(&format!("This {effect} ({}){counts}", options.join(", ")))
 }
 
 #[cfg(test)]
@@ -417,9 +423,7 @@ mod tests {
     #[test]
     fn commands_are_found_by_the_names_that_people_type() {
         for (typed, meant) in [
-            ("createTopic -t T", "updateTopic"),
-            ("create topic -t T", "updateTopic"),
-            ("topic create -t T", "updateTopic"),
+            ("topic route -t T", "topicRoute"),
             ("list topics -t T", "topicList"),
             ("topics -t T", "topicList"),
             ("groups -t T", "groupList"),

@@ -36,6 +36,8 @@ pub(crate) struct Context {
     /// Whether this client uses an account or a saved context. A command line that we suggest to the user then needs a
     /// saved context, because `-n` supplies only addresses.
     pub(crate) needs_context: bool,
+    /// Whether requests are signed.
+    pub(crate) has_account: bool,
     /// The topics that a dry run would have resized. `admin` records the other changes of a dry run.
     pub(crate) planned_resizes: Rc<RefCell<Vec<String>>>,
     /// Collects the unreached sets and the warnings.
@@ -77,13 +79,14 @@ impl Context {
     ) -> Result<Self, Failure> {
         let servers = given_name_servers(&common).unwrap_or_else(|| DEFAULT_NAME_SERVER.to_owned());
         // The list is parsed only to report an invalid address as a usage error.
-        minimq_common::names::parse_list(&servers.replace(',', ";"))
+        minimq_common::names::parse_list(&servers)
             .map_err(|error| Failure::Usage(error.to_string()))?;
         let mut builder = builder_inside_server()
             .name_servers(servers)
             .tls(tls.client());
         let account = credentials::find(&common)?;
-        let needs_context = account.is_some() || common.saved.is_some();
+        let has_account = account.is_some();
+        let needs_context = has_account || common.saved.is_some();
         if let Some(account) = account {
             builder = builder.credentials(account);
         }
@@ -92,6 +95,7 @@ impl Context {
         }
         Ok(Self {
             needs_context,
+            has_account,
             ..Self::new(builder.build().await?, common)
         })
     }
@@ -120,13 +124,14 @@ impl Context {
         let mut builder = builder_inside_server()
             .name_servers(name_servers)
             .tls(TlsKeys(tls.into_iter().collect()).client());
-        let needs_context = account.is_some();
+        let has_account = account.is_some();
         if let Some(account) = account {
             builder = builder.credentials(account);
         }
         let client = builder.build().await.map_err(|error| error.to_string())?;
         Ok(Self {
-            needs_context,
+            needs_context: has_account,
+            has_account,
             ..Self::new(client, Rc::default())
         })
     }
@@ -145,6 +150,7 @@ impl Context {
             form: common.output_format(),
             dry_run: common.dry_run,
             needs_context: false,
+            has_account: false,
             planned_resizes: Rc::default(),
             reach: Rc::default(),
             prefetched_clusters: Rc::default(),
@@ -157,6 +163,7 @@ impl Context {
     pub(crate) fn fresh(&self) -> Self {
         Self {
             needs_context: self.needs_context,
+            has_account: self.has_account,
             ..Self::new(self.client.clone(), self.common.clone())
         }
     }
@@ -332,7 +339,7 @@ impl Context {
     /// sets that have not joined the catalog.
     pub(crate) async fn record_unreached_sets_of_topic(&self, topic: &str) -> Result<(), Failure> {
         let sets_in_route = match self.admin.topic_route(topic).await {
-            Err(Error::TopicNotFound { .. }) => Vec::new(),
+            Err(Error::TopicNotFound { .. } | Error::RoutePending { .. }) => Vec::new(),
             route => route?.data.broker_datas.clone(),
         };
         let topology = self.topology().await?;

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use minimq_client::Credentials;
 use minimq_common::user_text;
+use serde::Deserialize;
+use serde_json::json;
 
 use crate::failure::{Failure, cannot};
 use crate::options::common_args::CommonArgs;
@@ -12,7 +14,9 @@ use crate::options::saved_contexts::Account;
 
 const MAX_FILE_BYTES: u64 = 64 * 1024;
 
-#[derive(Default)]
+/// Scalars are read as text, so that a numeric secret keeps its spelling.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct ToolsFile {
     access_key: Option<String>,
     secret_key: Option<String>,
@@ -81,6 +85,12 @@ pub fn password_in_file(path: &Path, user: &str) -> Result<String, String> {
         .ok_or_else(|| format!("{} has another user than {user}", path.display()))
 }
 
+/// The text of a credentials file.
+pub fn credentials_text(user: &str, password: &str) -> String {
+    // A string of JSON is also one of YAML.
+    format!("accessKey: {user}\nsecretKey: {}\n", json!(password))
+}
+
 /// Reads the account from `file`, which must have one. Without `file`, tries `$ROCKETMQ_HOME/conf/tools.yml`, which may
 /// be missing or have no account.
 fn from_file(file: Option<PathBuf>) -> Result<Option<Account>, Failure> {
@@ -104,7 +114,8 @@ fn from_file(file: Option<PathBuf>) -> Result<Option<Account>, Failure> {
     let bytes = std::fs::read(&path).map_err(cannot("read", &path_text))?;
     let text =
         user_text::read(&bytes).map_err(|error| Failure::Usage(format!("{path_text}: {error}")))?;
-    let fields = parse_tools_file(&text);
+    let fields =
+        parse_tools_file(&text).map_err(|error| Failure::Usage(format!("{path_text}: {error}")))?;
     match (fields.access_key, fields.secret_key) {
         (Some(access), Some(secret)) if !access.is_empty() && !secret.is_empty() => {
             Ok(Some(Account {
@@ -120,60 +131,50 @@ fn from_file(file: Option<PathBuf>) -> Result<Option<Account>, Failure> {
     }
 }
 
-/// Reads the file line by line. Unlike a YAML parser, this keeps a value that looks like a number as text.
-fn parse_tools_file(text: &str) -> ToolsFile {
-    let mut file = ToolsFile::default();
-    for line in text.split(['\r', '\n']) {
-        let Some((key, value)) = line.split_once(':') else {
-            continue;
-        };
-        let field = match key.trim() {
-            "accessKey" => &mut file.access_key,
-            "secretKey" => &mut file.secret_key,
-            "securityToken" => &mut file.security_token,
-            _ => continue,
-        };
-        *field = Some(bare_value(value).to_owned());
-    }
-    file
-}
-
-/// Strips a value's quotes and its comment. A ` #` between the quotes belongs to the value.
-fn bare_value(text: &str) -> &str {
-    let mut possible_ends = text
-        .match_indices(" #")
-        .map(|(at, _)| at)
-        .chain([text.len()]);
-    let quoted = possible_ends.find_map(|end| {
-        let value = text[..end].trim();
-        ['"', '\'']
-            .into_iter()
-            .find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote))
-    });
-    quoted.unwrap_or_else(|| text.split(" #").next().unwrap_or_default().trim())
+/// An error has only the line's number, because the parser's message may quote the secret.
+fn parse_tools_file(text: &str) -> Result<ToolsFile, String> {
+    let file = serde_yaml_ng::from_str::<Option<ToolsFile>>(text).map_err(|error| {
+        let line = error.location().map_or(1, |at| at.line());
+        format!(
+            "the YAML is invalid at or before line {line}: write each key once, without a tab before it and with a blank \
+             after its colon, as in secretKey: 'SECRET'"
+        )
+    })?;
+    Ok(file.unwrap_or_default())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_stock_file_is_read_and_an_empty_one_has_no_account() {
-        let file =
-            parse_tools_file("# comment\naccessKey: rocketmq2\nsecretKey: 012345678 # digits\n");
-        assert_eq!(file.access_key.as_deref(), Some("rocketmq2"));
-        assert_eq!(file.secret_key.as_deref(), Some("012345678"));
-        let quoted = parse_tools_file("accessKey: \"a b\"\nsecretKey: 'x:y'\n#securityToken: no\n");
-        assert_eq!(quoted.access_key.as_deref(), Some("a b"));
-        assert_eq!(quoted.secret_key.as_deref(), Some("x:y"));
-        assert_eq!(quoted.security_token, None);
-        assert!(parse_tools_file("# nothing\n\n").access_key.is_none());
+    fn secret(text: &str) -> Option<String> {
+        parse_tools_file(text).unwrap().secret_key
     }
 
     #[test]
-    fn a_hash_between_quotes_starts_no_comment() {
-        let file = parse_tools_file("accessKey: 'a #b' # it's mine\nsecretKey: \"x\"y #z\"\n");
-        assert_eq!(file.access_key.as_deref(), Some("a #b"));
-        assert_eq!(file.secret_key.as_deref(), Some("x\"y #z"));
+    fn a_secret_is_read_as_yaml() {
+        for (written, meant) in [
+            ("012345678 # digits", "012345678"),
+            ("'a #b' # it's mine", "a #b"),
+            ("plain\t# a comment", "plain"),
+            ("'it''s: mine'", "it's: mine"),
+            (r#""a\\b\"c\xFC\u0026""#, r#"a\b"cü&"#),
+        ] {
+            let text = format!("# comment\r\naccessKey: a\r\nsecretKey: {written}\r\n");
+            assert_eq!(secret(&text).unwrap(), meant);
+        }
+        assert_eq!(secret("# nothing\n\n"), None);
+        assert_eq!(secret(&credentials_text("a", r#"\n""#)).unwrap(), r#"\n""#);
+    }
+
+    #[test]
+    fn an_error_has_its_line_and_no_secret() {
+        for (text, line) in [
+            ("accessKey: a\nsecretKey: hidden: x\n", "line 2"),
+            ("secretKey=hidden\n", "line 1"),
+        ] {
+            let error = parse_tools_file(text).err().unwrap();
+            assert!(error.contains(line) && !error.contains("hidden"), "{error}");
+        }
     }
 }

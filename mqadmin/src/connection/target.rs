@@ -199,7 +199,7 @@ pub(crate) async fn cluster_or_only(cx: &Context, given: Option<&str>) -> Result
     if let Some(cluster) = given {
         return Ok(cluster.to_owned());
     }
-    let info = cx.admin.cluster_info_with_absent_sets().await?;
+    let (info, _) = cx.admin.cluster_info_with_catalogs().await?;
     match &Vec::from_iter(info.cluster_addr_table.keys().cloned())[..] {
         [cluster] => Ok(cluster.clone()),
         [] => Err(Failure::Unreached(NO_BROKER.to_owned())),

@@ -86,18 +86,8 @@ impl TlsKeys {
 
     /// The value of a key, falling back to its environment variable.
     pub(crate) fn get(&self, key: &str) -> Option<String> {
-        let configured = |key: &str| {
-            self.0
-                .get(key)
-                .cloned()
-                .or_else(|| std::env::var(environment_name(key)).ok())
-        };
-        // In test mode a server generates its own certificate. As in a server's configuration, test mode is the default
-        // unless a certificate is configured.
-        configured(key).or_else(|| {
-            (key == "tls.test.mode.enable")
-                .then(|| configured("tls.server.certPath").is_none().to_string())
-        })
+        let configured = self.0.get(key).cloned();
+        configured.or_else(|| std::env::var(environment_name(key)).ok())
     }
 
     /// The keys to store in a saved context. They must work in any folder, and without this shell's environment
@@ -109,7 +99,7 @@ impl TlsKeys {
             return Ok(keys);
         }
         keys.insert("tls.enable".to_owned(), "true".to_owned());
-        if client.auth_server || client.trust_cert_path.is_some() {
+        if !client.auth_server || client.trust_cert_path.is_some() {
             keys.insert(
                 "tls.client.authServer".to_owned(),
                 client.auth_server.to_string(),
@@ -135,6 +125,9 @@ impl TlsKeys {
     /// The client settings, built as for a server's outgoing connections: unset `tls.client` keys fall back to the
     /// `tls.server` keys.
     pub(crate) fn client(&self) -> ClientTls {
-        ClientTls::of_server(|key| self.get(key))
+        ClientTls {
+            remedy: "give its CA with --tls-ca FILE, or accept any server with MINIMQ_TLS_CLIENT_AUTHSERVER=false",
+            ..ClientTls::of_server(|key| self.get(key))
+        }
     }
 }

@@ -10,13 +10,15 @@ use minimq_protocol::timer::RecallHandle;
 
 use super::forms::{Action, Field, Kind, MAX_QUEUES, find};
 use super::page::{Fields, Page, count, group_link, number, page_url, topic_link};
-use super::perform::perform;
+use super::perform::{perform, refuse_existing_topic};
 use super::site::Site;
 use super::{dead_letters, one_queue, results, retention};
 use crate::failure::Failure;
+use crate::failure::wording::plain;
 use crate::options::times;
 use crate::output::dry_run;
 use crate::output::text::{self, quoted};
+use crate::queries::effects::{FILTERS_ARE_NOT_APPLIED, SeekEffect};
 use crate::queries::progress::group_stats;
 
 const MAX_LISTED_GROUPS: usize = 10;
@@ -179,13 +181,20 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
                 }
                 p {
                     "The group will receive " b { (count(effect.redelivered, "message")) } " again, and skip "
-                    b { (count(effect.skipped, "message")) } "."
+                    b { (count(effect.skipped, "message")) } ". " (FILTERS_ARE_NOT_APPLIED) "."
                 }
             })
         }
         Kind::Recall => {
             let handle = fields.get("handle").parse::<RecallHandle>();
             let handle = handle.map_err(|error| Failure::Usage(error.to_string()))?;
+            if handle.due_ms < text::now_ms() {
+                return Err(Failure::Refused(format!(
+                    "message {} was due at {}, so it can no longer be recalled",
+                    handle.id,
+                    text::time(handle.due_ms)
+                )));
+            }
             Ok(html! {
                 p {
                     "Message " b { (handle.id) } " is due at " (text::time(handle.due_ms))
@@ -208,9 +217,8 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
 }
 
 async fn preview_new_topic(site: &Site, fields: &Fields) -> Result<Markup, Failure> {
-    let admin = &site.cx.admin;
     let topic = fields.get("topic");
-    name::check_topic(topic).map_err(|error| Failure::Usage(error.to_string()))?;
+    name::check_topic(topic).map_err(|error| Failure::Usage(plain(&error.into())))?;
     if !fields
         .number("queues")
         .is_some_and(|queues| (1..=MAX_QUEUES).contains(&queues))
@@ -222,11 +230,7 @@ async fn preview_new_topic(site: &Site, fields: &Fields) -> Result<Markup, Failu
     }
     // Called only to fail if the cluster does not exist.
     site.cx.list_brokers(Some(fields.get("cluster"))).await?;
-    if admin.topics().await?.iter().any(|known| known == topic) {
-        return Err(Failure::Usage(format!(
-            "topic {topic} exists already; its page has a button to edit it"
-        )));
-    }
+    refuse_existing_topic(&site.cx.fresh(), fields).await?;
     Ok(html! {
         p {
             "Topic " b { (topic) } " will be created with "
@@ -248,7 +252,7 @@ async fn preview_send(site: &Site, fields: &Fields) -> Result<Markup, Failure> {
             (topic_link(topic)) "."
         }
         @if !groups.is_empty() {
-            p { "These groups consume the topic, and will receive the message: "
+            p { "These groups consume the topic, and will receive the message unless their filters drop it: "
                 @for (at, group) in groups.iter().take(MAX_LISTED_GROUPS).enumerate() {
                     @if at > 0 { ", " } (group_link(group))
                 }
@@ -263,42 +267,15 @@ async fn preview_send(site: &Site, fields: &Fields) -> Result<Markup, Failure> {
     })
 }
 
-#[derive(Default)]
-struct ResetEffect {
-    redelivered: i64,
-    skipped: i64,
-}
-
-/// Compares a group's offsets with the offsets at `time`, which is in ms since 1970, or `times::LATEST`.
+/// `time` is in ms since 1970, or `times::LATEST`.
 async fn reset_effect(
     site: &Site,
     group: &str,
     topic: &str,
     time: i64,
-) -> Result<ResetEffect, Failure> {
-    let admin = &site.cx.admin;
+) -> Result<SeekEffect, Failure> {
     let stats = group_stats(&site.cx, group, Some(topic)).await?;
-    let queues: Vec<_> = stats.offset_table.iter().collect();
-    let targets = site
-        .cx
-        .map_concurrently(&queues, |(queue, offsets)| async move {
-            match time {
-                times::LATEST => Ok(offsets.broker_offset),
-                _ => admin.search_offset(queue, time).await,
-            }
-        })
-        .await;
-    let mut effect = ResetEffect::default();
-    for ((_, offsets), target) in queues.iter().zip(targets) {
-        let delta = target?.saturating_sub(offsets.consumer_offset.max(0));
-        let sum = if delta < 0 {
-            &mut effect.redelivered
-        } else {
-            &mut effect.skipped
-        };
-        *sum = sum.saturating_add(delta.saturating_abs());
-    }
-    Ok(effect)
+    SeekEffect::of(&site.cx, &stats, time).await
 }
 
 /// Shows an action's form, or its confirmation page if all required fields have values.

@@ -6,6 +6,7 @@ use maud::{Markup, html};
 use minimq_protocol::name;
 
 use super::forms::button;
+use super::message_list::preview;
 use super::page::{
     Fields, Page, ROWS_PER_PAGE, Table, count, empty, group_link, matches_search, message_url,
     number, page_url, paginate, time, topic_link,
@@ -15,6 +16,7 @@ use super::site::Site;
 use crate::failure::Failure;
 use crate::options::values::List;
 use crate::output::text;
+use crate::queries::body_text::body_text;
 use crate::queries::dead_letters::{
     DeadLetters, Letter, MAX_LISTED_LETTERS, Selection, counts_by_group,
 };
@@ -71,23 +73,29 @@ async fn groups_page(site: &Site, fields: &Fields) -> Result<Page, Failure> {
     Ok(Page::new(PATH, "Dead letters", body).notices(read_failures))
 }
 
-fn letters_table<'r>(group: &str, letters: &'r [Letter]) -> Table<'r, Letter> {
+/// A letter, and the start of its body.
+type Row = (Letter, String);
+
+fn letters_table<'r>(group: &str, letters: &'r [Row]) -> Table<'r, Row> {
     let topic = name::dlq_topic(group);
     Table::of(letters)
-        .nowrap("Stored", |letter| {
+        .nowrap("Stored", |(letter, _)| {
             let queue_id = 0;
             let link = message_url(&topic, &letter.broker, queue_id, letter.offset);
             html! { a href=(link) { (time(letter.stored_ms)) } }
         })
-        .text("Topic", |letter| topic_link(&letter.topic))
-        .text("Tag", |letter| letter.tag.as_deref().unwrap_or_default())
-        .text("Keys", |letter| letter.keys.join(" "))
-        .number("Attempts", |letter| i64::from(letter.attempts))
-        .text("Error", |letter| match &letter.error {
+        .text("Topic", |(letter, _)| topic_link(&letter.topic))
+        .text("Tag", |(letter, _)| {
+            letter.tag.as_deref().unwrap_or_default()
+        })
+        .text("Keys", |(letter, _)| letter.keys.join(" "))
+        .text("Body", |(_, body)| html! { code { (body) } })
+        .number("Attempts", |(letter, _)| i64::from(letter.attempts))
+        .text("Error", |(letter, _)| match &letter.error {
             Some(error) => html! { (text::one_line(error, MAX_ERROR_CHARS)) },
             None => html! { span.dim { "not reported" } },
         })
-        .nowrap("Actions", |letter| {
+        .nowrap("Actions", |(letter, _)| {
             let params = [("group", group), ("id", &letter.offset_id)];
             html! {
                 (button("Send again", &page_url("/replay-dead-letters", &params)))
@@ -123,7 +131,7 @@ async fn letters_page(site: &Site, group: &str, fields: &Fields) -> Result<Page,
             &selection,
             rows_through_page + 1,
             &ProgressBar::hidden(),
-            Letter::of,
+            |message| (Letter::of(message), preview(&body_text(message.body()))),
         )
         .await?;
     let page_rows = found

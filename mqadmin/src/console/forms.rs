@@ -327,7 +327,7 @@ const ACTIONS: &[Action] = &[
             setting_field("May consume as broadcast", "", "consumeBroadcastEnable"),
             setting_field(
                 "Retries before a dead letter",
-                "Counts only for consumers that send no limit of their own",
+                "Counts only for consumers that send no limit of their own. 16 does not limit ordered ones",
                 "retryMaxTimes",
             ),
             setting_field("Queues of the retry topic", "", "retryQueueNums"),

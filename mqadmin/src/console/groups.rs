@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use maud::{Markup, Render, html};
 use minimq_client::Error;
 use minimq_protocol::body::{
-    ConsumeStats, FullConsumerConnection, MessageQueue, OffsetWrapper, ReceivedQueue,
+    ConsumeStats, ConsumerConnection, MessageQueue, OffsetWrapper, ReceivedQueue,
 };
 use minimq_protocol::name;
 use tokio::time::timeout;
@@ -80,7 +80,7 @@ fn paginate_list<'l, T>(id: &'static str, all: &'l [T], fields: &Fields) -> (&'l
     paginate_section(Some(id), all, fields, "/group", &QUERY_PARAMS)
 }
 
-fn members_table(connections: &FullConsumerConnection, fields: &Fields) -> Markup {
+fn members_table(connections: &ConsumerConnection, fields: &Fields) -> Markup {
     let (members, member_page_links) =
         paginate_list("members", &connections.connection_set, fields);
     let members = Table::of(members)
@@ -88,7 +88,7 @@ fn members_table(connections: &FullConsumerConnection, fields: &Fields) -> Marku
         .text("Address", |member| &member.client_addr)
         .text("Version", |member| {
             html! {
-                (member.language.as_deref().unwrap_or_default()) " " (dialect::version(&connections.extras.of(member)))
+                (member.language.as_deref().unwrap_or_default()) " " (dialect::version(&connections.client_versions.of(member)))
             }
         });
     let subscriptions: Vec<_> = connections.subscription_table.values().collect();
@@ -261,9 +261,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
     let group = fields.required("name")?;
     let members = match all_connections(cx, group, None).await {
         Ok(found) => found,
-        Err(Failure::Client(error)) if means_no_members(&error) => {
-            FullConsumerConnection::default()
-        }
+        Err(Failure::Client(error)) if means_no_members(&error) => ConsumerConnection::default(),
         Err(failure) => return Err(failure),
     };
     let brokers = broker_of_each_set(cx).await?;

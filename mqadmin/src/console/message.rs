@@ -150,7 +150,7 @@ fn group_state_badge(
         TrackState::NotConsumedYet => ("warn", "not consumed yet"),
         TrackState::NotOnline => ("warn", "no member is connected"),
         TrackState::Pull => ("", "unknown: the group uses a pull consumer"),
-        TrackState::Unknown => ("", "unknown"),
+        _ => ("", "unknown"),
     };
     html! {
         @match states.iter().find(|state| state.group == track.group) {

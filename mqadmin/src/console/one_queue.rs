@@ -14,6 +14,7 @@ use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::operations::one_queue::{OffsetChange, Position};
 use crate::options::values::integer;
+use crate::queries::effects::FILTERS_ARE_NOT_APPLIED;
 use crate::queries::one_queue::describe_message;
 
 fn action_url(
@@ -93,7 +94,7 @@ pub(super) async fn preview_effect(
         let messages = count((to - from).abs(), "message");
         html! {
             @if to < from {
-                "The group will receive " b { (messages) } " again."
+                "The group will receive " b { (messages) } " again. " (FILTERS_ARE_NOT_APPLIED) "."
             } @else {
                 "The group will skip " b { (messages) } "."
             }

@@ -11,6 +11,7 @@ use super::results::ActionResult;
 use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::failure::Failure;
+use crate::operations::catalog::topics::PlacedTopic;
 use crate::operations::dead_letters::{self, DeadLetterAction};
 use crate::operations::groups::{self, GroupUpdate};
 use crate::operations::offsets::{NewOffsets, Reset};
@@ -55,7 +56,23 @@ fn parse_queue_count(text: &str) -> Result<i32, WrongValue> {
     within(1..=MAX_QUEUES as i32)(text)
 }
 
+pub(super) async fn refuse_existing_topic(cx: &Context, fields: &Fields) -> Result<(), Failure> {
+    let name = fields.required("topic")?;
+    // A catalog also knows the topics of sets that are down.
+    let placed = PlacedTopic::read(cx, &target_cluster(fields)?, name).await?;
+    if placed.is_some_and(|topic| !topic.configs_by_set.is_empty())
+        || cx.admin.topics().await?.iter().any(|known| known == name)
+    {
+        return Err(Failure::Usage(format!(
+            "topic {name} exists already; its page has a button to edit it"
+        )));
+    }
+    Ok(())
+}
+
 async fn create_topic(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
+    // Somebody else may have created the topic since the preview.
+    refuse_existing_topic(cx, fields).await?;
     let name = fields.required("topic")?;
     let queues = Some(fields.parse("queues", parse_queue_count)?);
     let update = TopicUpdate {
@@ -139,10 +156,11 @@ async fn send(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
         queue: None,
         is_traced: false,
     };
-    let Some(Sent { receipt, .. }) = message.send(cx).await? else {
+    let Some(Sent { stored, .. }) = message.send(cx).await? else {
         // `None` means a dry run, in which nothing is sent.
         return Ok(ActionResult::default());
     };
+    let receipt = &stored.receipt;
     let broker = &receipt.queue.broker_name;
     let (queue, offset) = (receipt.queue.queue_id, receipt.queue_offset);
     let sentences = html! {
@@ -150,7 +168,7 @@ async fn send(cx: &Context, fields: &Fields) -> Result<ActionResult, Failure> {
         " was sent to topic " (topic_link(topic)) ". "
         "Broker " (broker) " stored it in queue " (queue) " at offset " (offset) "."
     };
-    Ok(ActionResult::new(sentences).with_status(receipt.status))
+    Ok(ActionResult::new(sentences).with_unconfirmed(stored.unconfirmed))
 }
 
 /// Without a `time`, the group skips all messages.

@@ -1,7 +1,7 @@
 //! Renders the result of a web console action, or the requests that a dry run would have sent.
 
 use maud::{Markup, html};
-use minimq_client::SendStatus;
+use minimq_client::UnconfirmedReason;
 use minimq_client::admin::PlannedRequest;
 
 use super::page::{Table, banner, count};
@@ -42,12 +42,16 @@ impl ActionResult {
 
     /// For an action that sent a message: adds a failure if the master stored it, but did not flush or replicate it as
     /// its settings require.
-    pub(super) fn with_status(self, status: SendStatus) -> Self {
-        let problem = match status {
-            SendStatus::Stored => return self,
-            SendStatus::FlushTimeout => "The broker did not flush the message to its disk in time.",
-            SendStatus::SlaveTimeout => "No slave confirmed the message in time.",
-            SendStatus::NoSlave => "No slave is in sync, so the message is on one disk only.",
+    pub(super) fn with_unconfirmed(self, reason: Option<UnconfirmedReason>) -> Self {
+        let problem = match reason {
+            None => return self,
+            Some(UnconfirmedReason::FlushTimeout) => {
+                "The broker did not flush the message to its disk in time."
+            }
+            Some(UnconfirmedReason::SlaveTimeout) => "No slave confirmed the message in time.",
+            Some(UnconfirmedReason::NoSlave) => {
+                "No slave is in sync, so the message is on one disk only."
+            }
         };
         self.with_failures([problem.to_owned()])
     }
@@ -105,7 +109,7 @@ mod tests {
     #[test]
     fn a_message_that_lacks_its_copy_is_not_called_done() {
         let page = ActionResult::default()
-            .with_status(SendStatus::NoSlave)
+            .with_unconfirmed(Some(UnconfirmedReason::NoSlave))
             .banner()
             .into_string();
         assert!(
@@ -116,13 +120,12 @@ mod tests {
 
     #[test]
     fn a_dry_run_shows_no_secrets() {
-        let page = dry_run_result(&[PlannedRequest {
-            addr: "broker".to_owned(),
-            code: 25,
-            fields: vec![("secretKey".to_owned(), "s3cret".to_owned())],
-            body: "traceOn=true\ntls.server.keyPassword=s3cret".to_owned(),
-        }])
-        .into_string();
+        let mut request = PlannedRequest::default();
+        request.addr = "broker".to_owned();
+        request.code = 25;
+        request.fields = vec![("secretKey".to_owned(), "s3cret".to_owned())];
+        request.body = "traceOn=true\ntls.server.keyPassword=s3cret".to_owned();
+        let page = dry_run_result(&[request]).into_string();
         assert!(
             page.contains("traceOn=true") && !page.contains("s3cret"),
             "{page}"

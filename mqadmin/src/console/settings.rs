@@ -6,16 +6,16 @@ use std::ops::RangeInclusive;
 
 use maud::{Markup, html};
 use minimq_protocol::internal::MASTER_ID;
-use minimq_protocol::{name, perm};
+use minimq_protocol::perm;
 
 use super::forms::{Action, CLUSTER, Change, DELETE_OFFSETS, Field, MAX_QUEUES, button};
 use super::page::{Fields, Table, count, group_link, page_url, topic_link};
 use super::site::Site;
 use crate::connection::context::BrokerAddress;
-use crate::failure::{Failure, FailureKind};
+use crate::failure::Failure;
+use crate::queries::effects::{contents_of_topic, failures_of_groups};
 use crate::queries::lag::is_user_group;
 use crate::queries::members::all_connections;
-use crate::queries::ranking::TopicTotal;
 use crate::queries::settings::{Settings, of_topic, settings_of_group, value_text};
 use crate::queries::topics::is_broker_topic;
 
@@ -129,12 +129,13 @@ impl Change {
             Ok::<_, Failure>(if noun == "topic" {
                 let topic = cx.admin.topic_config(&address.addr, name).await?;
                 topic.map(|mut topic| {
-                    // Keep only the permission bits that the form offers.
+                    // Keep only what the form offers.
                     topic.perm &= perm::READ | perm::WRITE;
-                    of_topic(&topic.into())
+                    topic.attributes = None;
+                    of_topic(&topic)
                 })
             } else {
-                let group = cx.admin.full_group(&address.addr, name).await?;
+                let group = cx.admin.group_config(&address.addr, name).await?;
                 group.as_ref().map(settings_of_group)
             })
         });
@@ -252,7 +253,7 @@ impl Change {
                 (changes)
             },
             Self::DeleteTopic => {
-                let messages = count_messages(site, name, &masters).await?;
+                let contents = contents_of_topic(&site.cx, &addresses_of(&masters), name).await?;
                 let groups = site
                     .cx
                     .admin
@@ -261,8 +262,8 @@ impl Change {
                     .unwrap_or_default();
                 html! {
                     p {
-                        "Topic " (topic_link(name)) " will be deleted at " (brokers) ", with its "
-                        b { (count(messages, "message")) } ". This cannot be undone."
+                        "Topic " (topic_link(name)) " will be deleted at " (brokers) ", with "
+                        b { (contents) } ". This cannot be undone."
                     }
                     @if !groups.is_empty() { p { "It is consumed by " (count(groups.len() as i64, "group")) "." } }
                 }
@@ -270,12 +271,12 @@ impl Change {
             Self::DeleteGroup => {
                 let members = all_connections(&site.cx, name, None).await;
                 let members = members.map_or(0, |found| found.connection_set.len());
-                let dead_letter_count =
-                    count_messages(site, &name::dlq_topic(name), &masters).await?;
+                let failures =
+                    failures_of_groups(&site.cx, &addresses_of(&masters), &[name.to_owned()]).await;
                 html! {
                     p {
-                        "Group " (group_link(name)) " will be deleted at " (brokers) ", with its retries and the "
-                        b { (count(dead_letter_count, "message")) } " in its dead-letter topic. This cannot be undone."
+                        "Group " (group_link(name)) " will be deleted at " (brokers) ", with "
+                        b { (failures) } ". This cannot be undone."
                     }
                     p {
                         @if fields.get(DELETE_OFFSETS.name) == "true" {
@@ -304,30 +305,6 @@ fn leaves_unread_queues(master: &MasterSettings, fields: &Fields) -> bool {
     new("readQueueNums") < queues_in_use
 }
 
-async fn count_messages(
-    site: &Site,
-    topic: &str,
-    masters: &[MasterSettings],
-) -> Result<i64, Failure> {
-    match site
-        .cx
-        .admin
-        .topic_stats(topic)
-        .await
-        .map_err(Failure::from)
-    {
-        Ok(mut stats) => {
-            let is_among_masters = |broker: &str| {
-                masters
-                    .iter()
-                    .any(|master| master.address.broker_name == broker)
-            };
-            stats
-                .offset_table
-                .retain(|queue, _| is_among_masters(&queue.broker_name));
-            Ok(TopicTotal::of(&stats).messages)
-        }
-        Err(failure) if failure.kind() == FailureKind::NotFound => Ok(0),
-        Err(failure) => Err(failure),
-    }
+fn addresses_of(masters: &[MasterSettings]) -> Vec<String> {
+    Vec::from_iter(masters.iter().map(|master| master.address.addr.clone()))
 }

@@ -34,20 +34,16 @@ fn steps_of(trace: &MessageTrace) -> Vec<Step> {
         duration_ms: Some(event.cost_ms),
         result: result_badge(event.success),
     });
-    let consumptions = trace.consumptions.iter().map(|event| {
-        // The duration is negative if the trace records only the start of the consumption.
-        let has_ended = event.cost_ms >= 0;
-        Step {
-            time: event.time,
-            description: format!("consumed, attempt {}", i64::from(event.retries) + 1),
-            group: group_link(&event.group),
-            client: event.client_host.clone(),
-            duration_ms: has_ended.then_some(event.cost_ms),
-            result: match has_ended {
-                true => result_badge(event.success),
-                false => badge("warn", "no end is recorded"),
-            },
-        }
+    let consumptions = trace.consumptions.iter().map(|event| Step {
+        time: event.time,
+        description: format!("consumed, attempt {}", i64::from(event.retries) + 1),
+        group: group_link(&event.group),
+        client: event.client_host.clone(),
+        duration_ms: event.cost_ms,
+        result: match event.cost_ms {
+            Some(_) => result_badge(event.success),
+            None => badge("warn", "no end is recorded"),
+        },
     });
     sends.chain(consumptions).collect()
 }

@@ -199,6 +199,7 @@ mod tests {
                 addr: String::new(),
                 code: SYSTEM_ERROR,
                 remark: remark.to_owned(),
+                kind: None,
             };
             assert_eq!(Cause::of(&error), cause, "{remark}");
         }

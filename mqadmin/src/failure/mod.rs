@@ -82,6 +82,14 @@ impl Failure {
         }
     }
 
+    /// As [`Self::io`], for output that may go to a pipe.
+    pub(crate) fn of_output(what: &str, source: std::io::Error) -> Self {
+        match source.kind() {
+            std::io::ErrorKind::BrokenPipe => Self::ReaderGone,
+            _ => Self::io(what, source),
+        }
+    }
+
     /// Converts an error of a backup's or an archive's storage. Its text already names the object and the remedy.
     pub(crate) fn from_storage_error(error: std::io::Error) -> Self {
         match error.kind() {
@@ -111,7 +119,7 @@ impl Failure {
         };
         matches!(
             error,
-            Error::TopicNotFound { .. } | Error::GroupNotFound { .. }
+            Error::TopicNotFound { .. } | Error::RoutePending { .. } | Error::GroupNotFound { .. }
         )
     }
 
@@ -320,8 +328,8 @@ fn advice(error: &Error) -> Option<&'static str> {
 fn advice_for_cause(cause: Cause) -> Option<&'static str> {
     Some(match cause {
         Cause::ConnectionClosed => {
-            "the server closed the connection. If it enforces TLS, add --tls, or --tls-ca FILE to check its \
-             certificate; if it asks for a certificate, --tls-config FILE. Otherwise check the port: a name server \
+            "the server closed the connection. If it enforces TLS, add --tls-ca FILE, or --tls if the system \
+             trusts its CA; if it asks for a certificate, --tls-config FILE. Otherwise check the port: a name server \
              usually has 9876"
         }
         Cause::Certificate => {

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use indicatif::ProgressBar;
 use minimq_client::Delivery;
+use minimq_journal::moved_from;
 use minimq_protocol::name;
 
 use crate::connection::context::Context;
@@ -35,7 +36,6 @@ pub(crate) async fn handle(
 ) -> Result<DeadLetterOutcome, Failure> {
     cx.record_unreached_sets_of_topic(&name::dlq_topic(group))
         .await?;
-    // The list is read once, so that a replay ends even if replayed messages fail again meanwhile.
     let dead_letters = DeadLetters::fetch(cx, group).await?;
     let (progress, mut count, mut failures) = (dead_letters.progress_bar(), 0, Vec::new());
     for dlq in &dead_letters.queues {
@@ -54,7 +54,7 @@ pub(crate) async fn handle(
     {
         return Err(dead_letters.no_match_error(group));
     }
-    let remaining = dead_letters.count() - count;
+    let remaining = (dead_letters.count() - count).max(0);
 
     let failures = failures.iter().map(|(addr, failure)| {
         format!(
@@ -72,12 +72,44 @@ pub(crate) async fn handle(
     })
 }
 
-/// Handles the selected dead letters at one broker. Adds to `count` after each batch, so that the count is right after
-/// an error too.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    /// Over the letters that were listed at the start.
+    First,
+    /// Over the letters that the broker has moved to the end of the queue since. It leaves out new letters, so that a
+    /// replay ends even if replayed messages fail again meanwhile.
+    Moved,
+}
+
+/// Handles the selected dead letters at one broker.
 async fn handle_queue(
     cx: &Context,
     dlq: &DeadLetterQueue,
+    task @ (group, ..): (&str, &Selection, DeadLetterAction),
+    progress: &ProgressBar,
+    count: &mut i64,
+) -> Result<(), Failure> {
+    if dlq.unhandled.is_empty() {
+        return Ok(());
+    }
+    handle_pass(cx, dlq, task, Pass::First, progress, count).await?;
+    let mut added = dlq.added_letters(cx, group).await?;
+    loop {
+        let count_before = *count;
+        handle_pass(cx, &added, task, Pass::Moved, progress, count).await?;
+        if *count == count_before {
+            return Ok(());
+        }
+        added = added.added_letters(cx, group).await?;
+    }
+}
+
+/// Adds to `count` after each batch, so that the count is right after an error too.
+async fn handle_pass(
+    cx: &Context,
+    dlq: &DeadLetterQueue,
     (group, selection, action): (&str, &Selection, DeadLetterAction),
+    pass: Pass,
     progress: &ProgressBar,
     count: &mut i64,
 ) -> Result<(), Failure> {
@@ -91,7 +123,7 @@ async fn handle_queue(
         Ok::<(), Failure>(())
     };
     // Discarding everything needs no reads, so damaged messages are discarded too.
-    if action == DeadLetterAction::Discard && selection.is_all() {
+    if action == DeadLetterAction::Discard && selection.is_all() && pass == Pass::First {
         for offsets in dlq.unhandled.chunks(BATCH_SIZE) {
             handle_batch(offsets).await?;
         }
@@ -100,6 +132,9 @@ async fn handle_queue(
     }
     let (mut batch, mut letter_count) = (Vec::<Range<i64>>::new(), 0);
     dlq.scan(cx, selection, progress, async |message| {
+        if pass == Pass::Moved && moved_from(message.record()).is_none() {
+            return Ok(true);
+        }
         let offset = message.queue_offset();
         match batch.last_mut() {
             Some(last) if last.end == offset => last.end += 1,

@@ -1,13 +1,9 @@
 //! Creates, changes and deletes consumer groups. With a catalog, an update goes to the proposer. Otherwise it goes to
 //! the master of each set in the target.
 
-use std::sync::Arc;
-
 use clap::Args;
 use minimq_client::Error;
-use minimq_protocol::body::{
-    Attributes, FullGroup, RetryPolicy, SubscriptionGroupConfig, attribute_changes,
-};
+use minimq_protocol::body::{Attributes, RetryPolicy, SubscriptionGroupConfig, attribute_changes};
 use minimq_protocol::name;
 use serde_json::Value;
 
@@ -18,7 +14,7 @@ use super::topics::{TopicDeleted, delete_in_cluster};
 use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::failure::Failure;
-use crate::options::values::integer;
+use crate::options::values::{WrongValue, integer};
 use crate::queries::body_text::json_of;
 use crate::queries::by_name::find;
 
@@ -42,7 +38,7 @@ pub(crate) struct GroupUpdate<'u> {
     #[arg(short = 'q', long = "retryQueueNums", value_parser = integer::<i32>)]
     pub(crate) retry_queue_nums: Option<i32>,
     /// Retries before a message is a dead letter [default: 16]
-    #[arg(short, long = "retryMaxTimes", value_parser = integer::<i32>)]
+    #[arg(short, long = "retryMaxTimes", value_parser = parse_retries)]
     pub(crate) retry_max_times: Option<i32>,
     /// Broker id to read from [default: 0]
     #[arg(short = 'i', long = "brokerId", value_parser = integer::<i64>)]
@@ -67,6 +63,14 @@ pub(crate) struct GroupUpdate<'u> {
     pub(crate) patch: bool,
 }
 
+pub(crate) fn parse_retries(text: &str) -> Result<i32, WrongValue> {
+    match text.trim() {
+        "unlimited" => Ok(SubscriptionGroupConfig::UNLIMITED_RETRIES),
+        text => integer(text)
+            .map_err(|_: WrongValue| WrongValue::new(text, "a whole number or unlimited")),
+    }
+}
+
 pub(crate) fn parse_retry_policy(text: &str) -> Result<RetryPolicy, Failure> {
     let usage_error = |why: &dyn std::fmt::Display| {
         Failure::Usage(format!(
@@ -89,14 +93,13 @@ pub(crate) fn parse_retry_policy(text: &str) -> Result<RetryPolicy, Failure> {
 pub(crate) struct GroupUpdated {
     pub(crate) brokers: Vec<String>,
     /// The configuration that was sent to the last broker.
-    pub(crate) last_sent: Option<FullGroup>,
+    pub(crate) last_sent: Option<SubscriptionGroupConfig>,
     pub(crate) failures: Vec<String>,
 }
 
 impl GroupUpdate<'_> {
     /// Applies all changes except those of attributes.
-    pub(crate) fn applied_to(&self, mut full: FullGroup) -> FullGroup {
-        let (group, extras) = (Arc::make_mut(&mut full.base), &mut full.extras);
+    pub(crate) fn applied_to(&self, mut group: SubscriptionGroupConfig) -> SubscriptionGroupConfig {
         group.consume_enable = self.consume_enable.unwrap_or(group.consume_enable);
         group.consume_from_min_enable = self
             .consume_from_min_enable
@@ -113,15 +116,13 @@ impl GroupUpdate<'_> {
         group.notify_consumer_ids_changed_enable = self
             .notify_consumer_ids_changed
             .unwrap_or(group.notify_consumer_ids_changed_enable);
-        extras.consume_message_orderly = self
+        group.consume_message_orderly = self
             .consume_message_orderly
-            .or(extras.consume_message_orderly);
-        extras.consume_timeout_minute = self
-            .consume_timeout_minute
-            .or(extras.consume_timeout_minute);
+            .or(group.consume_message_orderly);
+        group.consume_timeout_minute = self.consume_timeout_minute.or(group.consume_timeout_minute);
         let policy = self.retry_policy.clone();
-        extras.group_retry_policy = policy.or(extras.group_retry_policy.take());
-        full
+        group.group_retry_policy = policy.or(group.group_retry_policy);
+        group
     }
 
     pub(crate) async fn run(&self, cx: &Context, target: &Target) -> Result<GroupUpdated, Failure> {
@@ -131,7 +132,7 @@ impl GroupUpdate<'_> {
             Some(catalog) => vec![catalog.proposer.clone()],
             None => target.masters(cx).await?,
         };
-        let copies = &Copies::<FullGroup>::read(cx, &brokers, name).await;
+        let copies = &Copies::<SubscriptionGroupConfig>::read(cx, &brokers, name).await;
         // Refuse a patch if the group's settings may exist only at a master that was not reached.
         if patch && catalog.is_none() {
             copies.refuse_blind_patch(&format!("group {name}"))?;
@@ -147,15 +148,15 @@ impl GroupUpdate<'_> {
                 };
                 let mut group = self.applied_to(
                     base.cloned()
-                        .unwrap_or_else(|| SubscriptionGroupConfig::new(name).into()),
+                        .unwrap_or_else(|| SubscriptionGroupConfig::new(name)),
                 );
                 // A request carries attribute changes, not the group's complete attributes.
-                group.extras.attributes = copies
+                group.attributes = copies
                     .attribute_changes(addr, self.attributes.as_ref(), |group| {
-                        group.extras.attributes.as_ref()
+                        group.attributes.as_ref()
                     })
                     .filter(|changes| !changes.is_empty());
-                cx.admin.create_full_group(addr, &group).await?;
+                cx.admin.create_group(addr, &group).await?;
                 warn_of_group_risks(cx, copies.at(addr).ok().flatten(), &group);
                 Ok::<_, Error>(group)
             })
@@ -193,7 +194,9 @@ pub(crate) async fn delete_group(
 ) -> Result<GroupDeleted, Failure> {
     let brokers = target.masters(cx).await?;
     let lookups = cx
-        .map_concurrently(&brokers, |addr| find::<FullGroup>(cx, addr, group))
+        .map_concurrently(&brokers, |addr| {
+            find::<SubscriptionGroupConfig>(cx, addr, group)
+        })
         .await;
     let is_unknown = lookups.iter().all(|answer| matches!(answer, Ok(None)));
     let warning = is_unknown.then(|| {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_client::Error;
 use minimq_client::route::Route;
-use minimq_protocol::body::{FullTopic, TopicConfig};
+use minimq_protocol::body::TopicConfig;
 use minimq_protocol::perm;
 
 use super::risks::Risk;
@@ -25,9 +25,9 @@ pub(crate) fn writable_queues(topic: &TopicConfig) -> i32 {
 pub(super) async fn is_declared_ordered(
     cx: &Context,
     name: &str,
-    topic: Option<&FullTopic>,
+    topic: Option<&TopicConfig>,
 ) -> bool {
-    topic.is_some_and(|topic| topic.extras.message_type() == Some("FIFO"))
+    topic.is_some_and(TopicConfig::is_fifo)
         || matches!(cx.admin.order_config(name).await, Ok(Some(_)))
 }
 
@@ -39,8 +39,8 @@ pub(super) async fn consumed_in_order(
 ) -> Result<BTreeSet<String>, Error> {
     let locks = cx.admin.queue_locks(master).await?.locks;
     let mut topics = BTreeSet::from_iter(locks.into_iter().map(|lock| lock.queue.topic));
-    let mut groups = cx.admin.full_groups(master).await?.subscription_group_table;
-    groups.retain(|_, group| group.extras.consume_message_orderly == Some(true));
+    let mut groups = cx.admin.groups(master).await?.subscription_group_table;
+    groups.retain(|_, group| group.consume_message_orderly == Some(true));
     if !groups.is_empty() {
         let offsets = cx.admin.all_consumer_offsets(master).await?.offset_table;
         // The keys are `TOPIC@GROUP`.
@@ -62,7 +62,7 @@ pub(crate) async fn warn_if_permission_moves_keys(
     will_be_writable: bool,
 ) {
     let tables = cx
-        .map_concurrently(masters, |addr| cx.admin.full_topics(addr))
+        .map_concurrently(masters, |addr| cx.admin.topic_configs(addr))
         .await;
     // For each topic: its configuration, and its writable queues at these masters after the change.
     let mut topics = BTreeMap::new();

@@ -1,9 +1,9 @@
 //! The risks of changes to topics and groups. [`Risk::reaction`] says what each kind of command does about a risk.
 
-use minimq_protocol::body::{FullGroup, RetryPolicy};
+use minimq_protocol::body::{RetryPolicy, SubscriptionGroupConfig};
 
 use crate::connection::context::Context;
-use crate::output::text;
+use crate::operations::shorter_time::retention_text;
 
 /// The kind of command that makes a change.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub(crate) enum Risk {
          are gone"
     )]
     HiddenMessages { summary: String },
-    #[error("messages would no longer be kept for {}", text::hours(*old_hours))]
+    #[error("messages would no longer be kept for {}", retention_text(*old_hours))]
     ShorterRetention { old_hours: i64 },
     #[error(
         "reserve.time={hours} does not keep messages for ever, but only for fileReservedTime: give a long time such as \
@@ -132,25 +132,26 @@ impl Risk {
     }
 
     /// The risks that a change of a group introduces. A risk that `before` already has is omitted.
-    pub(crate) fn of_group(before: Option<&FullGroup>, after: &FullGroup) -> Vec<Self> {
-        let becomes_true =
-            |condition: fn(&FullGroup) -> bool| condition(after) && !before.is_some_and(condition);
+    pub(crate) fn of_group(
+        before: Option<&SubscriptionGroupConfig>,
+        after: &SubscriptionGroupConfig,
+    ) -> Vec<Self> {
+        let becomes_true = |condition: fn(&SubscriptionGroupConfig) -> bool| {
+            condition(after) && !before.is_some_and(condition)
+        };
         let mut risks = Vec::new();
         if becomes_true(|group| group.retry_queue_nums == 0) {
             risks.push(Self::NoRetryQueue);
         }
         if becomes_true(|group| {
             group
-                .extras
                 .group_retry_policy
                 .as_ref()
                 .is_some_and(has_ignored_exponential_settings)
         }) {
             risks.push(Self::IgnoredRetryPolicy);
         }
-        if before.is_some()
-            && becomes_true(|group| group.extras.consume_message_orderly != Some(true))
-        {
+        if before.is_some() && becomes_true(|group| group.consume_message_orderly != Some(true)) {
             risks.push(Self::UnorderedGroup);
         }
         risks
@@ -162,7 +163,11 @@ pub(crate) fn has_ignored_exponential_settings(policy: &RetryPolicy) -> bool {
     policy.kind.is_none() && policy.exponential.is_some()
 }
 
-pub(crate) fn warn_of_group_risks(cx: &Context, before: Option<&FullGroup>, after: &FullGroup) {
+pub(crate) fn warn_of_group_risks(
+    cx: &Context,
+    before: Option<&SubscriptionGroupConfig>,
+    after: &SubscriptionGroupConfig,
+) {
     for risk in Risk::of_group(before, after) {
         cx.reach.warn(format!("group {}: {risk}", after.group_name));
     }

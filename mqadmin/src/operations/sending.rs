@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use minimq_client::admin::SendTrace;
-use minimq_client::{Error, Message, MessageQueue, SendReceipt};
+use minimq_client::{Error, Message, MessageQueue, SendReceipt, UnconfirmedReason};
 
 use crate::connection::context::Context;
 use crate::failure::Failure;
@@ -24,8 +24,39 @@ pub(crate) struct TextMessage<'m> {
     pub(crate) is_traced: bool,
 }
 
-pub(crate) struct Sent {
+/// A message that a master has stored. As RocketMQ's tool does, the commands count it as sent even if its flush or
+/// replication is not confirmed, and say so.
+pub(crate) struct Stored {
     pub(crate) receipt: SendReceipt,
+    pub(crate) unconfirmed: Option<UnconfirmedReason>,
+}
+
+impl Stored {
+    pub(crate) fn of(sent: Result<SendReceipt, Error>) -> Result<Self, Error> {
+        let (receipt, unconfirmed) = match sent {
+            Ok(receipt) => (receipt, None),
+            Err(Error::Unconfirmed { reason, receipt }) => (*receipt, Some(reason)),
+            Err(error) => return Err(error),
+        };
+        Ok(Self {
+            receipt,
+            unconfirmed,
+        })
+    }
+
+    /// RocketMQ's name for the status of the send.
+    pub(crate) fn status_name(&self) -> &'static str {
+        match self.unconfirmed {
+            None => "SEND_OK",
+            Some(UnconfirmedReason::FlushTimeout) => "FLUSH_DISK_TIMEOUT",
+            Some(UnconfirmedReason::SlaveTimeout) => "FLUSH_SLAVE_TIMEOUT",
+            Some(UnconfirmedReason::NoSlave) => "SLAVE_NOT_AVAILABLE",
+        }
+    }
+}
+
+pub(crate) struct Sent {
+    pub(crate) stored: Stored,
     /// Set if the message was sent, but sending its trace record failed.
     pub(crate) trace_error: Option<Error>,
 }
@@ -69,32 +100,31 @@ impl TextMessage<'_> {
         let message = with_keys_and_tag(Message::new(topic, body.to_owned()), keys, tag);
         let producer = cx.client.producer(PRODUCER_GROUP).build().await?;
         let (start_time_ms, stopwatch) = (text::now_ms(), Instant::now());
-        let receipt = match &self.queue {
-            Some(queue) => producer.send_to(queue, message).await?,
-            None => producer.send(message).await?,
-        };
+        let stored = Stored::of(match &self.queue {
+            Some(queue) => producer.send_to(queue, message).await,
+            None => producer.send(message).await,
+        })?;
+        let receipt = &stored.receipt;
         let mut trace_error = None;
         if self.is_traced {
-            let trace = SendTrace {
-                group: PRODUCER_GROUP.to_owned(),
-                topic: topic.to_owned(),
-                tags: tag.to_owned(),
-                keys: keys.to_owned(),
-                client_host: String::new(),
-                store_host: receipt.queue.broker_name.clone(),
-                time: start_time_ms,
-                cost_ms: i64::try_from(stopwatch.elapsed().as_millis()).unwrap_or(i64::MAX),
-                success: true,
-            };
+            let mut trace = SendTrace::default();
+            trace.group = PRODUCER_GROUP.to_owned();
+            trace.topic = topic.to_owned();
+            trace.tags = tag.to_owned();
+            trace.keys = keys.to_owned();
+            trace.store_host = receipt.queue.broker_name.clone();
+            trace.time = start_time_ms;
+            trace.cost_ms = i64::try_from(stopwatch.elapsed().as_millis()).unwrap_or(i64::MAX);
+            trace.success = true;
             let record = trace.record(&receipt.id, &receipt.offset_id, body.len());
             let written = producer
                 .send(Message::new(TRACE_TOPIC, record).key(&receipt.id))
                 .await;
-            trace_error = written.err();
+            trace_error = Stored::of(written).err();
         }
         producer.shutdown().await;
         Ok(Some(Sent {
-            receipt,
+            stored,
             trace_error,
         }))
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use minimq_client::Error;
 use minimq_client::internal::key_origins;
-use minimq_protocol::body::FullTopic;
+use minimq_protocol::body::TopicConfig;
 use minimq_protocol::header::PreviewExpiryResponse;
 
 use crate::connection::context::Context;
@@ -17,12 +17,20 @@ use crate::queries::answers::is_unsupported_request;
 use crate::queries::brokers::config;
 use crate::queries::topics::reserve_hours;
 
+/// Completes the words "kept for".
+pub(crate) fn retention_text(hours: i64) -> String {
+    match hours {
+        PreviewExpiryResponse::UNLIMITED_HOURS => "an unlimited time".to_owned(),
+        _ => text::hours(hours),
+    }
+}
+
 /// If setting `reserve.time` to `new_hours` would shorten the topic's retention, returns the current retention in
 /// hours.
 pub(crate) async fn current_hours_if_shortened(
     cx: &Context,
     addr: &str,
-    topic: &FullTopic,
+    topic: &TopicConfig,
     new_hours: i64,
 ) -> Result<Option<i64>, Error> {
     // A `new_hours` of 0 or -1 means the broker's default, and counts as shorter than any time of the topic's own.
@@ -147,7 +155,7 @@ impl RetentionLoss {
                         "{addr}: {} would keep messages for {} instead of {}",
                         text::count(preview.topics, "topic"),
                         text::hours(preview.new_hours),
-                        text::hours(preview.old_hours)
+                        retention_text(preview.old_hours)
                     ));
                 }
                 Err(error) => {

@@ -121,9 +121,9 @@ impl<T: NamedConfig> Copies<T> {
 /// For each other set of the targets' cluster, its master's address, or `None` if it has no master.
 async fn other_masters(cx: &Context, targets: &[String]) -> Vec<Option<String>> {
     // Errors are ignored: a command that names a broker by its address must work without a name server.
-    let info = cx
+    let (info, _) = cx
         .admin
-        .cluster_info_with_absent_sets()
+        .cluster_info_with_catalogs()
         .await
         .unwrap_or_default();
     let master = |set: &String| {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use minimq_protocol::body::{FullTopic, TopicConfig};
+use minimq_protocol::body::TopicConfig;
 use minimq_protocol::internal::remains::RemainsQuery;
 use minimq_protocol::perm::is_writable;
 
@@ -85,7 +85,7 @@ impl TopicPlan<'_> {
         for (set, after) in self.after {
             let before = self.before.get(set);
             let read_queues = after.read_queue_nums;
-            if write_only_queues(after) > before.map_or(0, |topic| write_only_queues(topic)) {
+            if write_only_queues(after) > before.map_or(0, write_only_queues) {
                 risks.push(Risk::UnreadQueues {
                     written: after.write_queue_nums,
                     read: read_queues,
@@ -152,7 +152,7 @@ impl TopicPlan<'_> {
         &self,
         cx: &Context,
         set: &String,
-        before: &FullTopic,
+        before: &TopicConfig,
     ) -> Option<Risk> {
         let hours = self.retention_hours?;
         // With a catalog, a topic's attributes apply to all sets, so the retention also changes at sets that `after`
@@ -269,7 +269,7 @@ impl TopicPlan<'_> {
             return is_declared_ordered(cx, self.name, self.before.values().next()).await;
         };
         for (_, master) in route.each_broker() {
-            let topic = find::<FullTopic>(cx, master, self.name)
+            let topic = find::<TopicConfig>(cx, master, self.name)
                 .await
                 .ok()
                 .flatten();

@@ -17,14 +17,16 @@ use super::topic_plan::TopicPlan;
 
 use clap::Args;
 use minimq_client::Error;
-use minimq_protocol::body::{Attributes, FullTopic, TopicConfig, attribute_changes};
+use minimq_protocol::body::{Attributes, TopicConfig, attribute_changes};
 use minimq_protocol::internal::limits::MAX_QUEUES;
+use minimq_protocol::name;
 
 use crate::connection::context::Context;
 use crate::connection::target::{Target, lacks_topic};
 use crate::connection::topology::CatalogView;
 use crate::failure::Failure;
 use crate::options::confirmation;
+use crate::options::units::without_unit;
 use crate::options::values::{WrongValue, integer, within};
 use crate::queries::placements::read_from_catalog;
 use crate::queries::topics::{has_priorities, reserve_hours};
@@ -91,9 +93,8 @@ pub(crate) struct TopicUpdated {
 /// A topic as one broker has it now.
 pub(crate) struct StoredTopic {
     pub(crate) addr: String,
+    /// Its attributes are known only if they were changed.
     pub(crate) topic: TopicConfig,
-    /// The topic's attributes. Known only if they were changed.
-    pub(crate) attributes: Option<Attributes>,
 }
 
 pub(crate) struct OrderChange {
@@ -124,18 +125,6 @@ pub(crate) fn prefixed_changes(
     .filter(|changes| !changes.is_empty())
 }
 
-/// Formats attribute changes for a request: `+key=value,-key`.
-pub(crate) fn changes_text(changes: &Attributes) -> String {
-    let parts = changes.iter().map(|(key, value)| {
-        if value.is_empty() {
-            key.clone()
-        } else {
-            format!("{key}={value}")
-        }
-    });
-    Vec::from_iter(parts).join(",")
-}
-
 impl TopicUpdate<'_> {
     pub(crate) fn applied_to(&self, mut topic: TopicConfig) -> TopicConfig {
         topic.read_queue_nums = self.read_queues.unwrap_or(topic.read_queue_nums);
@@ -157,7 +146,7 @@ impl TopicUpdate<'_> {
     ///
     /// The exception is a full update of a priority topic that only sets outside the target have. Such an update starts
     /// from one of their copies, because each queue is one priority, and all sets need the same number of priorities.
-    fn planned(&self, copies: &Copies<FullTopic>, addr: &str) -> Result<TopicConfig, Error> {
+    fn planned(&self, copies: &Copies<TopicConfig>, addr: &str) -> Result<TopicConfig, Error> {
         let base = if self.patch {
             copies.at(addr)?.or(copies.any_copy())
         } else {
@@ -169,8 +158,12 @@ impl TopicUpdate<'_> {
         Ok(self.based_on(base))
     }
 
-    fn based_on(&self, base: Option<&FullTopic>) -> TopicConfig {
-        self.applied_to(base.map_or_else(|| new_topic(self.name), |topic| (*topic.base).clone()))
+    /// Without attributes, because those of a request are changes.
+    fn based_on(&self, base: Option<&TopicConfig>) -> TopicConfig {
+        self.applied_to(TopicConfig {
+            attributes: None,
+            ..base.cloned().unwrap_or_else(|| new_topic(self.name))
+        })
     }
 
     /// Checks the risks as [`run`](Self::run) does, for a caller that patches the existing copies itself.
@@ -179,7 +172,7 @@ impl TopicUpdate<'_> {
         cx: &Context,
         masters: &[String],
     ) -> Result<(), Failure> {
-        let copies = Copies::<FullTopic>::read(cx, masters, self.name).await;
+        let copies = Copies::<TopicConfig>::read(cx, masters, self.name).await;
         let mut holders = masters.to_vec();
         holders.retain(|addr| matches!(copies.at(addr), Ok(Some(_))));
         self.check_risks_at(cx, &copies, &holders).await
@@ -188,7 +181,7 @@ impl TopicUpdate<'_> {
     async fn check_risks_at(
         &self,
         cx: &Context,
-        copies: &Copies<FullTopic>,
+        copies: &Copies<TopicConfig>,
         masters: &[String],
     ) -> Result<(), Failure> {
         let before = |addr: &String| Some((addr.clone(), copies.at(addr).ok()??.clone()));
@@ -208,7 +201,7 @@ impl TopicUpdate<'_> {
             attributes: self
                 .attributes
                 .as_deref()
-                .map(normalize_reserve_time)
+                .map(changes_without_units)
                 .transpose()?,
             ..*self
         };
@@ -249,8 +242,12 @@ impl TopicUpdate<'_> {
         plan.handle_risks(cx, self.caller).await?;
         self.check_unread_queues(cx, &before.masters_of(planned.keys()))
             .await?;
+        let changes = attributes
+            .map(attribute_changes)
+            .transpose()
+            .map_err(Failure::Usage)?;
         let applied = before
-            .apply_placements(cx, &mut planned, attributes)
+            .apply_placements(cx, &mut planned, changes.as_ref())
             .await?;
         let attributes = match attributes {
             Some(_) => before.fetch_attributes(cx, name).await,
@@ -266,8 +263,10 @@ impl TopicUpdate<'_> {
             .filter(|(addr, _)| applied.brokers.contains(addr))
             .map(|(addr, topic)| StoredTopic {
                 addr: addr.clone(),
-                topic: topic.clone(),
-                attributes: attributes.clone(),
+                topic: TopicConfig {
+                    attributes: attributes.clone(),
+                    ..topic.clone()
+                },
             });
         let mut done = TopicUpdated {
             stored: stored.collect(),
@@ -419,7 +418,7 @@ impl TopicUpdate<'_> {
                 return Err(lacks_topic(self.name));
             }
         }
-        let copies = &Copies::<FullTopic>::read(cx, &brokers, name).await;
+        let copies = &Copies::<TopicConfig>::read(cx, &brokers, name).await;
         refuse_unlimited_retention(
             changes,
             brokers.iter().filter_map(|addr| copies.at(addr).ok()?),
@@ -446,23 +445,23 @@ impl TopicUpdate<'_> {
         let (done, failures) = cx
             .fan_out(&brokers, |addr| {
                 // A master that lacks the topic also gets the attributes that the topic has at the other sets.
-                let changes = copies.attribute_changes(addr, requested.as_ref(), |topic| {
-                    topic.extras.attributes.as_ref()
-                });
+                let changes = copies
+                    .attribute_changes(addr, requested.as_ref(), |topic| topic.attributes.as_ref());
                 async move {
-                    let topic = self.planned(copies, addr)?;
-                    let attributes = match changes {
-                        Some(changes) => Some(
-                            cx.admin
-                                .create_topic_with(addr, &topic, &changes_text(&changes))
-                                .await?,
-                        ),
-                        None => cx.admin.create_topic(addr, &topic).await.map(|()| None)?,
+                    let mut topic = TopicConfig {
+                        attributes: changes,
+                        ..self.planned(copies, addr)?
                     };
+                    cx.admin.create_topic(addr, &topic).await?;
+                    if topic.attributes.is_some() {
+                        // The change is made, so a failure to read it back only shortens the report.
+                        let stored = cx.admin.topic_config(addr, name).await.ok().flatten();
+                        topic.attributes =
+                            stored.map(|stored| stored.attributes.unwrap_or_default());
+                    }
                     Ok(StoredTopic {
                         addr: addr.to_owned(),
                         topic,
-                        attributes,
                     })
                 }
             })
@@ -542,19 +541,19 @@ async fn set_order(
     })
 }
 
-/// Validates attribute changes, and converts a `reserve.time` such as `30d` to hours, the unit that brokers expect.
-fn normalize_reserve_time(changes: &str) -> Result<String, Failure> {
-    const KEY: &str = "+reserve.time";
-    let parsed = attribute_changes(changes).map_err(Failure::Usage)?;
-    let Some(time) = parsed.get(KEY).filter(|time| time.parse::<i64>().is_err()) else {
-        return Ok(changes.to_owned());
-    };
-    let hours = crate::options::times::whole_hours(time).ok_or_else(|| {
-        Failure::Usage(format!(
-            "the attribute reserve.time is {time}, it must be one or more whole hours: use 36, 36h, 30d or 52w"
-        ))
-    })?;
-    Ok(changes.replace(&format!("{KEY}={time}"), &format!("{KEY}={hours}")))
+/// Validates attribute changes, and converts values such as `30d` to the numbers that brokers expect.
+fn changes_without_units(changes: &str) -> Result<String, Failure> {
+    let mut converted = changes.to_owned();
+    for (key, value) in attribute_changes(changes).map_err(Failure::Usage)? {
+        let number = without_unit(key.trim_start_matches('+'), &value);
+        if key == "+reserve.time" && number.parse::<i64>().is_err() {
+            return Err(Failure::Usage(format!(
+                "the attribute reserve.time is {value}, it must be one or more whole hours: use 36, 36h, 30d or 52w"
+            )));
+        }
+        converted = converted.replace(&format!("{key}={value}"), &format!("{key}={number}"));
+    }
+    Ok(converted)
 }
 
 fn requested_reserve_hours(changes: Option<&str>) -> Option<i64> {
@@ -569,7 +568,7 @@ fn requested_reserve_hours(changes: Option<&str>) -> Option<i64> {
 /// in NATS 0 does, but here both mean the broker's default, and would delete the topic's archive.
 fn refuse_unlimited_retention<'t>(
     changes: Option<&str>,
-    mut copies: impl Iterator<Item = &'t FullTopic>,
+    mut copies: impl Iterator<Item = &'t TopicConfig>,
 ) -> Result<(), Failure> {
     let Some(hours @ (-1 | 0)) = requested_reserve_hours(changes) else {
         return Ok(());
@@ -600,6 +599,7 @@ pub(crate) async fn delete_topic(
     topic: &str,
     cluster: &str,
 ) -> Result<TopicDeleted, Failure> {
+    name::check_topic(topic).map_err(Error::Name)?;
     let target = Target::of_cluster(Some(cluster));
     let masters = target.masters(cx).await?;
     let catalog = target.catalog(cx).await?;
@@ -640,9 +640,7 @@ pub(super) async fn delete_in_cluster(
         });
     }
     let (done, mut errors) = cx
-        .fan_out(masters, |addr| {
-            cx.admin.delete_topic_with_trouble(addr, topic)
-        })
+        .fan_out(masters, |addr| cx.admin.delete_topic_at_broker(addr, topic))
         .await?;
     let is_complete = errors.is_empty() && cx.reach.unreached_count() == 0;
     let mut at_name_servers = false;

@@ -31,7 +31,7 @@ pub(crate) struct CommonArgs {
     /// The same as --output json
     #[arg(long, conflicts_with = "output")]
     pub(crate) json: bool,
-    /// Connects with TLS [default: MINIMQ_TLS_ENABLE, else no]
+    /// Connects with TLS, and trusts the system's CAs [default: MINIMQ_TLS_ENABLE, else no]
     #[arg(long)]
     pub(crate) tls: bool,
     /// Timeout of each request [default: 5s; those that brokers pass on: 15s]

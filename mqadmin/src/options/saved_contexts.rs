@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use minimq_common::user_text;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::{Failure, cannot};
@@ -91,7 +92,7 @@ impl ContextFolder {
         let path = self.existing_path(name)?;
         let bytes = fs::read(&path).map_err(cannot("read", path.display()))?;
         // Report only the line number: the parser's own message may quote the secret.
-        let saved = serde_json::from_slice(&bytes).map_err(|error| {
+        let saved = serde_json::from_slice(&user_text::decode(&bytes)).map_err(|error| {
             Failure::Refused(format!(
                 "{} is invalid at line {}: correct it, or run `mqadmin context delete {name}`",
                 path.display(),

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use minimq_common::config::{Reading, Value};
 
 use super::times;
 use crate::failure::Failure;
@@ -118,10 +119,8 @@ pub(crate) fn within<T: FromStr + PartialOrd + Display + Clone>(
 }
 
 pub(crate) fn boolean(text: &str) -> Result<bool, WrongValue> {
-    let text = text.trim();
-    text.to_ascii_lowercase()
-        .parse()
-        .map_err(|_| WrongValue::new(text, "true or false"))
+    <bool as Value>::parse(text, Reading::RunTime)
+        .map_err(|expected| WrongValue::new(text.trim(), expected))
 }
 
 /// Reads `90s` or `5m`, or a number of seconds, which may have a fraction.

@@ -37,6 +37,7 @@ pub(crate) fn dry_run_report(report: Report, admin: &Admin, resized_topics: &[St
                 "The command would first resize topic {topic}, and pause its sends for at least 35 s."
             )
         }))
+        .lines(report.effect().map(|effect| format!("{effect}.")))
         .line("Nothing was changed. These requests would be sent:")
         .columns(
             &planned,
@@ -54,6 +55,9 @@ pub(crate) fn dry_run_report(report: Report, admin: &Admin, resized_topics: &[St
             let mut plan = json!({ "dryRun": true, "requests": requests });
             if !resized_topics.is_empty() {
                 plan["resizes"] = json!(resized_topics);
+            }
+            if let Some(effect) = report.effect() {
+                plan["effect"] = effect.into();
             }
             plan
         })
@@ -88,9 +92,10 @@ fn fields_and_body_text(request: &PlannedRequest) -> String {
 }
 
 pub(crate) fn masked<'v>(key: &str, value: &'v str) -> &'v str {
-    match key {
-        "secretKey" | "tls.server.keyPassword" => "***",
-        _ => value,
+    if minimq_common::internal::looks_secret(key) {
+        "***"
+    } else {
+        value
     }
 }
 
@@ -113,8 +118,8 @@ mod tests {
     #[test]
     fn secrets_among_settings_are_hidden() {
         assert_eq!(
-            masked_body("a=b=c\nsecretKey=s\ntls.server.keyPassword=p\n"),
-            "a=b=c\nsecretKey=***\ntls.server.keyPassword=***\n"
+            masked_body("a=b=c\nsecretKey=s\ntls.client.keyPassword=p\n"),
+            "a=b=c\nsecretKey=***\ntls.client.keyPassword=***\n"
         );
     }
 }

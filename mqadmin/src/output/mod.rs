@@ -2,6 +2,7 @@
 
 pub(crate) mod columns;
 pub(crate) mod dry_run;
+pub(crate) mod pipe;
 pub(crate) mod report;
 mod table;
 pub(crate) mod terminal;

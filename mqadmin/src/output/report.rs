@@ -1,7 +1,7 @@
 //! The output of an `mqadmin` command: lines and tables for people, a JSON value for scripts, warnings and failures.
 //! All output passes through here, where the control characters in users' text are escaped.
 
-use std::io::{ErrorKind, IsTerminal, Write};
+use std::io::{IsTerminal, Write};
 
 use minimq_common::internal::{escape_line, escape_lines};
 use serde_json::Value;
@@ -42,6 +42,7 @@ pub(crate) struct Report {
     warnings: Vec<String>,
     is_already_printed: bool,
     found_nothing: bool,
+    effect: Option<String>,
 }
 
 impl Report {
@@ -173,6 +174,17 @@ impl Report {
         self
     }
 
+    /// Records what a destructive command would affect, in sentences without the last full stop. The question before
+    /// the command shows that, and so does a dry run.
+    pub(crate) fn with_effect(mut self, effect: impl Into<Option<String>>) -> Self {
+        self.effect = effect.into();
+        self
+    }
+
+    pub(crate) fn effect(&self) -> Option<&str> {
+        self.effect.as_deref()
+    }
+
     pub(crate) fn has_found_nothing(&self) -> bool {
         self.found_nothing && self.failures.is_empty()
     }
@@ -265,11 +277,14 @@ pub(crate) fn print_line(line: &str) -> Result<(), Failure> {
 /// Prints our own text, or text that is escaped already, to standard output. A closed pipe returns `ReaderGone`, which
 /// ends the command silently with status 0.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
+    print_bytes(text.as_bytes())
+}
+
+/// As [`print()`], for output that need not be text, such as a message's body.
+pub(crate) fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
-    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(Failure::ReaderGone),
-        other => other.map_err(|error| Failure::io("cannot write to standard output", error)),
-    }
+    let written = out.write_all(bytes).and_then(|()| out.flush());
+    written.map_err(|error| Failure::of_output("cannot write to standard output", error))
 }
 
 #[cfg(test)]

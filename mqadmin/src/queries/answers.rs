@@ -1,6 +1,6 @@
 //! Interprets the error responses of servers.
 
-use minimq_client::Error;
+use minimq_client::{Error, RefusalKind};
 use minimq_protocol::Command;
 use minimq_protocol::code::response;
 
@@ -21,5 +21,6 @@ pub(super) fn refusal(addr: &str, answer: &Command) -> Error {
         addr: addr.to_owned(),
         code: answer.code,
         remark: answer.remark().to_owned(),
+        kind: RefusalKind::of(answer),
     }
 }

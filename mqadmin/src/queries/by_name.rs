@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use minimq_client::Error;
 use minimq_protocol::Command;
-use minimq_protocol::body::{FullGroup, FullTopic};
+use minimq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{GetSubscriptionGroupConfigRequest, GetTopicConfigRequest};
 use minimq_protocol::json::{self, FromValue};
@@ -24,11 +24,11 @@ pub(crate) trait NamedConfig: FromValue {
     fn get_request(name: &str) -> Command;
 }
 
-impl NamedConfig for FullTopic {
+impl NamedConfig for TopicConfig {
     const NOT_FOUND: i32 = response::TOPIC_NOT_EXIST;
 
     async fn list(cx: &Context, addr: &str) -> Result<BTreeMap<String, Self>, Error> {
-        Ok(cx.admin.full_topics(addr).await?.topic_config_table)
+        Ok(cx.admin.topic_configs(addr).await?.topic_config_table)
     }
 
     fn get_request(topic: &str) -> Command {
@@ -36,11 +36,11 @@ impl NamedConfig for FullTopic {
     }
 }
 
-impl NamedConfig for FullGroup {
+impl NamedConfig for SubscriptionGroupConfig {
     const NOT_FOUND: i32 = response::SUBSCRIPTION_GROUP_NOT_EXIST;
 
     async fn list(cx: &Context, addr: &str) -> Result<BTreeMap<String, Self>, Error> {
-        Ok(cx.admin.full_groups(addr).await?.subscription_group_table)
+        Ok(cx.admin.groups(addr).await?.subscription_group_table)
     }
 
     fn get_request(group: &str) -> Command {

@@ -114,6 +114,11 @@ impl Kind {
             return Ok(found);
         }
         let noun = self.noun();
+        if masters.is_empty() {
+            return Err(Failure::Unreached(format!(
+                "no master can be asked about {noun} {name}: try again"
+            )));
+        }
         let failure = Failure::NotFound(format!(
             "there is no {noun} {name}; `mqadmin {noun} list` shows the {noun}s"
         ));

@@ -1,5 +1,6 @@
 //! Reads, counts and filters the dead letters of consumer groups. A handled letter stays in its topic, but is no longer
-//! listed.
+//! listed. A broker moves old letters to the end of their queue, so their time and their first id come from
+//! `FirstStored`.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -7,7 +8,8 @@ use std::ops::Range;
 use clap::Args;
 use indicatif::ProgressBar;
 use minimq_client::{Delivery, Error, MessageQueue};
-use minimq_protocol::body::FullGroup;
+use minimq_journal::FirstStored;
+use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::properties::name as property;
 use minimq_protocol::{name, subscription};
 
@@ -53,10 +55,18 @@ impl Selection {
 
     fn matches(&self, message: &Delivery) -> bool {
         let range = self.period.range();
-        let has_id =
-            |List(ids): &List| ids.contains(&message.id()) || ids.contains(&message.offset_id());
-        range.begin_ms.is_none_or(|ms| message.stored_ms() >= ms)
-            && range.end_ms.is_none_or(|ms| message.stored_ms() < ms)
+        let first = FirstStored::of(message.record());
+        let has_id = |List(ids): &List| {
+            [
+                message.id(),
+                message.offset_id(),
+                first.offset_id.to_string(),
+            ]
+            .iter()
+            .any(|id| ids.contains(id))
+        };
+        range.begin_ms.is_none_or(|ms| first.at_ms >= ms)
+            && range.end_ms.is_none_or(|ms| first.at_ms < ms)
             && self.tag.as_deref().is_none_or(|tags| {
                 tags.split("||")
                     .any(|tag| message.tag() == Some(tag.trim()))
@@ -85,7 +95,18 @@ impl DeadLetterQueue {
             .sum()
     }
 
-    /// Calls `visit` with the selected letters, oldest first, until it returns false. The progress bar counts
+    /// The letters that have been added behind these.
+    pub(crate) async fn added_letters(&self, cx: &Context, group: &str) -> Result<Self, Error> {
+        let end = self.unhandled.last().map_or(0, |last| last.end);
+        let mut current = read_queue(cx, group, &self.queue.broker_name, &self.addr).await?;
+        current.unhandled.retain_mut(|range| {
+            range.start = range.start.max(end);
+            range.start < range.end
+        });
+        Ok(current)
+    }
+
+    /// Calls `visit` with the selected letters, in queue order, until it returns false. The progress bar counts
     /// unselected letters too.
     pub(crate) async fn scan(
         &self,
@@ -154,7 +175,7 @@ async fn check_group_exists(cx: &Context, group: &str) -> Result<(), Failure> {
         return Ok(());
     };
     for master in &cx.master_addrs().await? {
-        if let Ok(Some(_)) = find::<FullGroup>(cx, master, group).await {
+        if let Ok(Some(_)) = find::<SubscriptionGroupConfig>(cx, master, group).await {
             return Ok(());
         }
     }
@@ -221,7 +242,7 @@ impl DeadLetters {
         Ok(count)
     }
 
-    /// The oldest `max` selected dead letters, each converted by `extract`.
+    /// The oldest `max` among each queue's first `max` selected letters, each converted by `extract`.
     pub(crate) async fn oldest<T>(
         &self,
         cx: &Context,
@@ -235,7 +256,7 @@ impl DeadLetters {
             // Any queue may hold all of the oldest letters, so read up to `max` from each.
             let enough = letters.len() + max;
             let visit = async |message: Delivery| {
-                letters.push((message.stored_ms(), extract(&message)));
+                letters.push((FirstStored::of(message.record()).at_ms, extract(&message)));
                 Ok(letters.len() < enough)
             };
             dlq.scan(cx, selection, bar, visit).await?;
@@ -311,11 +332,13 @@ pub(crate) struct Letter {
 impl Letter {
     pub(crate) fn of(message: &Delivery) -> Self {
         let topic = message.property(property::RETRY_TOPIC);
+        let first = FirstStored::of(message.record());
+        let producer_id = message.record().unique_key();
         Self {
-            stored_ms: message.stored_ms(),
+            stored_ms: first.at_ms,
             broker: message.queue().broker_name.clone(),
             offset: message.queue_offset(),
-            id: message.id(),
+            id: producer_id.map_or_else(|| first.offset_id.to_string(), str::to_owned),
             offset_id: message.offset_id(),
             topic: topic.unwrap_or(message.topic()).to_owned(),
             tag: message.tag().map(str::to_owned),

@@ -11,6 +11,7 @@ mod dedup;
 mod deployed;
 mod disks;
 mod drift;
+mod dropped;
 mod filling;
 mod group_settings;
 mod groups;
@@ -28,7 +29,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use minimq_protocol::body::{FullGroup, FullTopic, MessageQueue};
+use minimq_protocol::body::MixedMember;
+use minimq_protocol::body::{MessageQueue, SubscriptionGroupConfig, TopicConfig};
 use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::perm;
 
@@ -105,14 +107,14 @@ pub(crate) struct Diagnosis {
 /// `None`.
 struct Master<'p> {
     address: &'p BrokerAddress,
-    topics: BTreeMap<String, FullTopic>,
-    groups: Option<BTreeMap<String, FullGroup>>,
+    topics: BTreeMap<String, TopicConfig>,
+    groups: Option<BTreeMap<String, SubscriptionGroupConfig>>,
 }
 
 impl<'p> Master<'p> {
     async fn read(cx: &Context, address: &'p BrokerAddress) -> Self {
-        let topics = cx.admin.full_topics(&address.addr).await;
-        let groups = cx.admin.full_groups(&address.addr).await;
+        let topics = cx.admin.topic_configs(&address.addr).await;
+        let groups = cx.admin.groups(&address.addr).await;
         Self {
             address,
             topics: topics.unwrap_or_default().topic_config_table,
@@ -193,7 +195,7 @@ pub(crate) async fn diagnose_cluster(
     let responding = Vec::from_iter(nodes.iter().map(|node| &node.broker.address));
     replicas::check_accounts(cx, &responding, state.layout, &mut found).await;
     check_records_and_subscriptions(cx, &responding, &mut found).await;
-    quotas::examine(cx, &responding, &registered_addresses, &mut found).await;
+    let disk_shares = quotas::examine(cx, &responding, &registered_addresses, &mut found).await;
     // The name servers serve a catalog only while they have a majority.
     for view in &state.topology.catalogs {
         if cluster.is_none_or(|name| name == view.cluster) && !causes::lacks_quorum(&state) {
@@ -205,7 +207,7 @@ pub(crate) async fn diagnose_cluster(
         .map_concurrently(&masters, |address| Master::read(cx, address))
         .await;
     archive::examine(cx, &nodes, &masters, &mut found).await;
-    filling::examine(cx, &nodes, &masters, &mut found).await;
+    filling::examine(cx, &nodes, &masters, &disk_shares, &mut found).await;
     dedup::examine(&masters, &mut found);
     drift::examine(cx, &masters, &mut found).await;
     check_unread_queues(&masters, &mut found);
@@ -297,7 +299,7 @@ fn lost_messages_finding(loss: &losses::Loss) -> Finding {
         "messages lost",
         &loss.description,
         "they expired, were purged or damaged, or went for a full disk; the broker's log says which",
-        "a backup may have them; to lose no more, keep messages for longer, or set cleanFileForciblyEnable=false",
+        "a backup may have them; to lose no more, keep messages for longer, and leave cleanFileForciblyEnable off",
     )
     .with_group(&loss.group)
 }
@@ -349,19 +351,48 @@ async fn check_records_and_subscriptions(
             ));
         }
         for (group, members) in mixed.map(|mixed| mixed.groups).unwrap_or_default() {
-            let ids: Vec<&str> = members
-                .iter()
-                .map(|member| member.client_id.as_str())
-                .collect();
-            findings.push(finding(
-                Severity::Error,
-                "mixed subscriptions",
-                format!("group {group} at {}: {}", address.addr, ids.join(", ")),
-                "if their topics differ, messages may wait. If their filters differ, the broker uses one for all \
-                 members, and what that drops is lost to the group",
-                "give all members the same topics and expressions, or different groups",
-            )
-            .with_group(&group));
+            findings.extend(lasting_mismatch(&group, &address.addr, &members));
+        }
+    }
+}
+
+/// Subscriptions differ for a while during each rolling release that changes them. A broker that does not say for how
+/// long is too old to keep the messages.
+pub(crate) fn is_lasting(members: &[MixedMember]) -> bool {
+    const LASTING_MS: i64 = 40_000;
+    members
+        .iter()
+        .any(|member| member.lasted_ms.is_none_or(|ms| ms >= LASTING_MS))
+}
+
+fn lasting_mismatch(group: &str, addr: &str, members: &[MixedMember]) -> Option<Finding> {
+    let ids = Vec::from_iter(members.iter().map(|member| member.client_id.as_str()));
+    is_lasting(members).then(|| {
+        finding(
+            Severity::Error,
+            "mixed subscriptions",
+            format!("group {group} at {addr}: {}", ids.join(", ")),
+            "if their topics, tags or SQL filters differ, messages may wait until they agree. What an uploaded filter \
+             drops is lost to the group",
+            "finish the release, or give each subscription a group of its own. `mqadmin mixedSubscriptions` names the \
+             topics",
+        )
+        .with_group(group)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mismatch_is_named_if_it_lasts_or_its_broker_is_too_old_to_tell() {
+        for (lasted_ms, is_named) in [(Some(30_000), false), (Some(40_000), true), (None, true)] {
+            let member = MixedMember {
+                lasted_ms,
+                ..Default::default()
+            };
+            assert_eq!(lasting_mismatch("G", "b:1", &[member]).is_some(), is_named);
         }
     }
 }

@@ -43,6 +43,8 @@ pub(crate) struct GroupLag {
     pub(crate) is_paused: bool,
     /// Client ids.
     pub(crate) members: BTreeSet<String>,
+    /// Whether a worker that is no member any more is still at a message.
+    pub(crate) has_busy_worker: bool,
     pub(super) masters_with_members: Vec<String>,
     pub(crate) topics: BTreeMap<String, Lag>,
     pub(crate) total: Lag,
@@ -62,7 +64,8 @@ impl GroupLag {
     /// The time since the group last had a member, consumed a message, or had its offsets moved. `None` if it has
     /// members, or if the masters' release does not report this time.
     pub(crate) fn idle_time(&self) -> Option<Duration> {
-        self.min_idle_time.filter(|_| self.members.is_empty())
+        self.min_idle_time
+            .filter(|_| self.members.is_empty() && !self.has_busy_worker)
     }
 
     pub(crate) fn is_late(&self, limit: Duration) -> bool {
@@ -86,6 +89,7 @@ impl GroupLag {
                 .idle_ms
                 .map(|ms| Duration::from_millis(ms.unsigned_abs()));
             self.min_idle_time = self.min_idle_time.into_iter().chain(idle_time).min();
+            self.has_busy_worker |= topic_report.has_busy_worker;
             self.total.add(&topic_report);
             self.topics.entry(topic).or_default().add(&topic_report);
         }

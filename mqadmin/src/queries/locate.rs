@@ -181,7 +181,16 @@ fn apply_failures(messages: &mut [Located], mut failures: Vec<FailedDelivery>) {
                 .filter(|failure| failure.original == original_key),
         );
         for state in &mut location.groups {
-            if let Some(newest) = matching.iter().find(|failure| failure.group == state.group) {
+            let newest = matching.iter().find(|failure| failure.group == state.group);
+            // After a seek, the group has got the message anew. A retry or a dead letter that is open stays so.
+            let is_outdated = |failure: &FailedDelivery| {
+                state.sought_ms >= Some(failure.stored_ms)
+                    && !matches!(
+                        failure.state,
+                        Consumption::Retrying | Consumption::DeadLetter
+                    )
+            };
+            if let Some(newest) = newest.filter(|failure| !is_outdated(failure)) {
                 state.state = newest.state;
             }
         }
@@ -277,6 +286,7 @@ impl Located {
                 self.message.queue_offset()
             ),
             Stage::Timer => "a timed message".to_owned(),
+            Stage::Recalled => return "a timed message that was recalled".to_owned(),
             Stage::Transaction => "in an open transaction".to_owned(),
             Stage::AbandonedTransaction => {
                 "in a transaction that the broker has given up".to_owned()

@@ -1,8 +1,6 @@
 //! Reads the connected members of a consumer group, and their subscriptions, from the group's brokers.
 
-use std::sync::Arc;
-
-use minimq_protocol::body::{ClientVersions, ConsumerConnection, FullConsumerConnection};
+use minimq_protocol::body::ConsumerConnection;
 
 use crate::connection::context::Context;
 use crate::failure::Failure;
@@ -13,7 +11,7 @@ pub(crate) async fn all_connections(
     cx: &Context,
     group: &str,
     broker: Option<&str>,
-) -> Result<FullConsumerConnection, Failure> {
+) -> Result<ConsumerConnection, Failure> {
     let brokers: Vec<String> = match broker {
         Some(broker) => vec![cx.broker_addr(broker).await?],
         None => {
@@ -23,21 +21,16 @@ pub(crate) async fn all_connections(
     };
     let answers = cx
         .map_concurrently(&brokers, |addr| {
-            cx.admin.full_consumer_connections(group, Some(addr))
+            cx.admin.consumer_connections(group, Some(addr))
         })
         .await;
     let (mut merged, mut last_error, mut has_answer) = (ConsumerConnection::default(), None, false);
-    let mut client_versions = ClientVersions::default();
     for (addr, answer) in brokers.iter().zip(answers) {
         match answer {
             Ok(report) => {
                 has_answer = true;
-                // `base` is RocketMQ's standard answer, and `extras` adds the clients' versions.
-                for (client, version) in report.extras.client_versions.iter().flatten() {
-                    client_versions.insert(client, version);
-                }
-                let base = Arc::unwrap_or_clone(report.base);
-                for connection in base.connection_set {
+                merged.client_versions.merge(report.client_versions);
+                for connection in report.connection_set {
                     let is_listed = merged
                         .connection_set
                         .iter()
@@ -46,10 +39,10 @@ pub(crate) async fn all_connections(
                         merged.connection_set.push(connection);
                     }
                 }
-                merged.subscription_table.extend(base.subscription_table);
-                merged.consume_type = merged.consume_type.or(base.consume_type);
-                merged.message_model = merged.message_model.or(base.message_model);
-                merged.consume_from_where = merged.consume_from_where.or(base.consume_from_where);
+                merged.subscription_table.extend(report.subscription_table);
+                merged.consume_type = merged.consume_type.or(report.consume_type);
+                merged.message_model = merged.message_model.or(report.message_model);
+                merged.consume_from_where = merged.consume_from_where.or(report.consume_from_where);
             }
             Err(error) => {
                 // An error without a result code means that the broker has not answered.
@@ -65,9 +58,6 @@ pub(crate) async fn all_connections(
         .sort_by(|a, b| a.client_id.cmp(&b.client_id));
     match last_error {
         Some(error) if !has_answer => Err(error.into()),
-        _ => Ok(FullConsumerConnection {
-            base: merged.into(),
-            extras: client_versions,
-        }),
+        _ => Ok(merged),
     }
 }

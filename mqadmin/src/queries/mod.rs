@@ -12,6 +12,7 @@ pub(crate) mod cluster;
 pub(crate) mod dead_letters;
 pub(crate) mod diagnosis;
 pub(crate) mod disk;
+pub(crate) mod effects;
 pub(crate) mod failed_delivery;
 pub(crate) mod filter_deploy;
 pub(crate) mod health;
@@ -42,15 +43,25 @@ pub(crate) mod where_trial;
 
 use std::collections::BTreeMap;
 
-/// Parses `key=value` lines, as in a Java properties file. Skips comments and lines without `=`.
+use minimq_common::properties_file::PropertiesFile;
+
+/// The settings in a server's answer. As in RocketMQ's tool, an answer with a broken escape has none.
 pub(crate) fn parse_properties(properties: &str) -> BTreeMap<String, String> {
-    let parse_line = |line: &str| {
-        line.split_once('=')
-            .map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))
-    };
-    properties
-        .lines()
-        .filter(|line| !line.starts_with('#'))
-        .filter_map(parse_line)
+    let file = PropertiesFile::parse(properties.as_bytes()).unwrap_or_default();
+    let entries = file.entries();
+    entries
+        .map(|entry| (entry.key.to_owned(), entry.value.trim().to_owned()))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_setting_is_read_as_the_server_has_it() {
+        let mut answer = String::new();
+        minimq_common::properties_file::append_pair(&mut answer, "a:b", r"C:\store");
+        assert_eq!(parse_properties(&answer)["a:b"], r"C:\store");
+    }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use minimq_client::Error;
 use minimq_common::acl::internal::is_retry_or_dlq_topic;
-use minimq_protocol::body::{FullTopic, TopicConfig, TopicFilterType};
+use minimq_protocol::body::{TopicConfig, TopicFilterType};
 use minimq_protocol::name;
 
 use super::by_name::find;
@@ -12,7 +12,7 @@ use crate::connection::context::Context;
 use crate::connection::topology::CatalogView;
 
 /// A topic's configuration, by set name.
-pub(crate) type TopicBySet = BTreeMap<String, FullTopic>;
+pub(crate) type TopicBySet = BTreeMap<String, TopicConfig>;
 
 /// Whether the catalog manages this topic's queues. False for system, retry and dead-letter topics, which each set
 /// manages locally.
@@ -30,7 +30,7 @@ pub(crate) async fn read_from_catalog(
         return Ok(None);
     };
     let topics = entry.sets.iter().map(|(set, placement)| {
-        let mut topic = FullTopic::from(TopicConfig {
+        let topic = TopicConfig {
             read_queue_nums: placement.read,
             write_queue_nums: placement.write,
             perm: placement.perm,
@@ -40,9 +40,9 @@ pub(crate) async fn read_from_catalog(
             } else {
                 TopicFilterType::SingleTag
             },
+            attributes: Some(entry.attributes.clone()),
             ..TopicConfig::new(name)
-        });
-        topic.extras.attributes = Some(entry.attributes.clone());
+        };
         (set.clone(), topic)
     });
     Ok(Some(topics.collect()))

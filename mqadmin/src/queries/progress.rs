@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_client::Error;
 use minimq_protocol::body::{
-    Connection, ConsumeStats, ConsumeType, FullConsumerConnection, MessageModel, MessageQueue,
+    Connection, ConsumeStats, ConsumeType, ConsumerConnection, MessageModel, MessageQueue,
     OffsetWrapper,
 };
 use minimq_protocol::code::response;
@@ -112,11 +112,11 @@ impl GroupProgress {
         }
     }
 
-    fn add_members(&mut self, master: &str, members: &FullConsumerConnection) {
+    fn add_members(&mut self, master: &str, members: &ConsumerConnection) {
         self.connections
             .insert(master.to_owned(), members.connection_set.clone());
         for member in &members.connection_set {
-            let library_version = members.extras.of(member);
+            let library_version = members.client_versions.of(member);
             let software = ClientSoftware {
                 protocol_version: member.version,
                 version_parts: library_version
@@ -161,7 +161,7 @@ pub(crate) async fn with_members(
     let answers = cx.map_concurrently(groups, |group| {
         cx.map_concurrently(&group.masters_with_members, move |addr| {
             cx.admin
-                .full_consumer_connections(&group.group, Some(addr.as_str()))
+                .consumer_connections(&group.group, Some(addr.as_str()))
         })
     });
     let mut all = Vec::new();

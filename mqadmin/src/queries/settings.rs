@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_client::Error;
-use minimq_protocol::body::{Attributes, FullGroup, FullTopic, PolicyInfo, UserInfo};
+use minimq_protocol::body::{
+    Attributes, PolicyInfo, SubscriptionGroupConfig, TopicConfig, UserInfo,
+};
 use minimq_protocol::json::Flavour;
 use serde_json::{Value, json};
 
@@ -25,8 +27,8 @@ pub(crate) fn settings_from_attributes(attributes: Option<&Attributes>) -> Setti
     .collect()
 }
 
-pub(crate) fn of_topic(topic: &FullTopic) -> Settings {
-    let mut settings = settings_from_attributes(topic.extras.attributes.as_ref());
+pub(crate) fn of_topic(topic: &TopicConfig) -> Settings {
+    let mut settings = settings_from_attributes(topic.attributes.as_ref());
     for (key, value) in [
         ("readQueueNums", topic.read_queue_nums),
         ("writeQueueNums", topic.write_queue_nums),
@@ -40,18 +42,17 @@ pub(crate) fn of_topic(topic: &FullTopic) -> Settings {
 
 /// A group's settings, normalised so that a missing value and its default compare equal. RocketMQ's tools send default
 /// values explicitly, while this tool omits them.
-pub(crate) fn settings_of_group(group: &FullGroup) -> Settings {
+pub(crate) fn settings_of_group(group: &SubscriptionGroupConfig) -> Settings {
     let mut group = group.clone();
-    let extras = &mut group.extras;
-    let mut settings = settings_from_attributes(extras.attributes.take().as_ref());
-    extras.consume_message_orderly.get_or_insert(false);
-    extras.consume_timeout_minute.get_or_insert(15);
-    extras.group_sys_flag.get_or_insert(0);
-    extras
+    let mut settings = settings_from_attributes(group.attributes.take().as_ref());
+    group.consume_message_orderly.get_or_insert(false);
+    group.consume_timeout_minute.get_or_insert(15);
+    group.group_sys_flag.get_or_insert(0);
+    group
         .subscription_data_set
         .take_if(|declared| declared.is_empty());
     // Drop a retry policy that is equivalent to the default.
-    extras.group_retry_policy.take_if(|policy| {
+    group.group_retry_policy.take_if(|policy| {
         policy.customized.is_none() && policy.kind.as_deref() != Some("EXPONENTIAL")
     });
     settings.extend(

@@ -2,7 +2,7 @@
 //! type.
 
 use minimq_common::acl::internal::is_retry_or_dlq_topic;
-use minimq_protocol::body::FullTopic;
+use minimq_protocol::body::TopicConfig;
 use minimq_protocol::name;
 
 use crate::connection::context::BrokerAddress;
@@ -28,17 +28,11 @@ pub(crate) fn is_user_topic(topic: &str, brokers: &[BrokerAddress]) -> bool {
 }
 
 /// The topic's retention in hours (`reserve.time`), if it is set. Zero and -1 mean the broker's default.
-pub(crate) fn reserve_hours(topic: &FullTopic) -> Option<i64> {
-    topic
-        .extras
-        .attributes
-        .as_ref()?
-        .get("reserve.time")?
-        .parse()
-        .ok()
+pub(crate) fn reserve_hours(topic: &TopicConfig) -> Option<i64> {
+    topic.attributes.as_ref()?.get("reserve.time")?.parse().ok()
 }
 
 /// A priority topic has one queue per priority, so it must have the same number of queues at all brokers.
-pub(crate) fn has_priorities(topic: &FullTopic) -> bool {
-    topic.extras.message_type() == Some("PRIORITY")
+pub(crate) fn has_priorities(topic: &TopicConfig) -> bool {
+    topic.message_type() == Some("PRIORITY")
 }

@@ -1,16 +1,18 @@
-//! `mqadmin clusterWait`: polls until enough brokers are registered and none of them reports a problem.
+//! `mqadmin clusterWait`: polls until enough brokers are registered, each set has a master, and none reports a problem.
 
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use minimq_client::ErrorKind;
+use minimq_protocol::internal::MASTER_ID;
 
-use crate::connection::context::Context;
+use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::Failure;
 use crate::options::values::{seconds, within};
 use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::health::Health;
-use crate::queries::overview::{BrokerState, states_of};
+use crate::queries::overview::states_of;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(60);
@@ -41,32 +43,77 @@ async fn wait(cx: &Context, args: &ClusterWaitArgs) -> Outcome {
     let timeout = args.seconds.or(cx.common.timeout).unwrap_or(DEFAULT_WAIT);
     let (deadline, seconds) = (Instant::now() + timeout, timeout.as_secs_f64());
     loop {
-        match why_not_ready(cx, args, args.brokers).await {
-            None => return Ok(Report::done("the brokers are ready")),
-            Some(why) if Instant::now() >= deadline => {
+        match readiness(cx, args).await {
+            Ok(Readiness::Reported) => return Ok(Report::done("the brokers are ready")),
+            Ok(Readiness::OnlyRegistered) => {
+                return Ok(Report::done(
+                    "the brokers have registered; only an admin account sees whether they are ready",
+                ));
+            }
+            Err(why) if Instant::now() >= deadline => {
                 return Err(Failure::Refused(format!(
                     "not ready after {seconds} s: {why}"
                 )));
             }
-            Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
 
-async fn why_not_ready(cx: &Context, args: &ClusterWaitArgs, min_brokers: usize) -> Option<String> {
-    let registered = match cx.list_brokers(args.cluster.as_deref()).await {
-        Ok(registered) if registered.len() >= min_brokers => registered,
-        Ok(registered) => {
-            return Some(format!(
-                "{} of {} registered",
-                registered.len(),
-                text::count_as(min_brokers, "broker is", "brokers are")
-            ));
+/// How far it is known that the brokers are ready.
+enum Readiness {
+    Reported,
+    /// Each set has a master, but access control hides the health of a broker.
+    OnlyRegistered,
+}
+
+/// The error says why the cluster is not ready.
+async fn readiness(cx: &Context, args: &ClusterWaitArgs) -> Result<Readiness, String> {
+    let cluster = args.cluster.as_deref();
+    let registered = cx.list_brokers(cluster).await;
+    let registered = registered.map_err(|failure| failure.describe())?;
+    if registered.len() < args.brokers {
+        let wanted = text::count_as(args.brokers, "broker is", "brokers are");
+        return Err(format!("{} of {wanted} registered", registered.len()));
+    }
+    let without_master = set_without_master(cx, cluster, &registered).await?;
+    let mut readiness = Readiness::Reported;
+    for broker in states_of(cx, registered).await {
+        if broker.state != Health::NeedsAccount {
+            broker.notice().map_or(Ok(()), Err)?;
+            continue;
         }
-        Err(failure) => return Some(failure.describe()),
+        // A node that starts does not know its users yet.
+        let addr = &broker.address.addr;
+        if cx.has_account
+            && let Err(error) = cx.admin.broker_runtime(addr).await
+            && error.kind() == ErrorKind::Unauthenticated
+        {
+            return Err(Failure::describe_error_at(addr, &error));
+        }
+        readiness = Readiness::OnlyRegistered;
+    }
+    without_master.map_or(Ok(readiness), |set| Err(format!("{set} has no master")))
+}
+
+/// Looks at the sets of the registered brokers, and at those that a catalog expects.
+async fn set_without_master(
+    cx: &Context,
+    cluster: Option<&str>,
+    registered: &[BrokerAddress],
+) -> Result<Option<String>, String> {
+    let topology = cx
+        .topology()
+        .await
+        .map_err(|error| Failure::from(error).describe())?;
+    let catalogs = (topology.catalogs.iter())
+        .filter(|catalog| cluster.is_none_or(|cluster| cluster == catalog.cluster));
+    let expected = catalogs.flat_map(|catalog| catalog.sets.keys());
+    let mut sets = expected.chain(registered.iter().map(|broker| &broker.broker_name));
+    let has_master = |set: &str| {
+        (registered.iter()).any(|broker| broker.broker_name == set && broker.id == MASTER_ID)
     };
-    let mut brokers = states_of(cx, registered).await;
-    // A broker that refuses our credentials is running, so it counts as ready.
-    brokers.retain(|broker| broker.state != Health::NeedsAccount);
-    brokers.iter().find_map(BrokerState::notice)
+    Ok(sets
+        .find(|set| !has_master(set) && !topology.is_retired(set))
+        .cloned())
 }

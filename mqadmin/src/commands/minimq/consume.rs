@@ -2,12 +2,14 @@
 //! group and commits its offsets; otherwise it only reads the queues.
 
 use std::io::{IsTerminal, Write};
+use std::mem::ManuallyDrop;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use minimq_client::admin::Expression;
-use minimq_client::{Delivery, ErrorKind, Filter, PullConsumer, RefusalKind, StartFrom};
+use minimq_client::{Delivery, Error, Filter, PullConsumer, RefusalKind};
 use minimq_common::internal::escape_line;
+use minimq_common::shutdown::Shutdown;
 use minimq_protocol::{name, perm};
 use serde_json::json;
 
@@ -18,13 +20,18 @@ use crate::dialect;
 use crate::failure::{Failure, cannot};
 use crate::options::period::Period;
 use crate::options::values::{integer, refuse_without, seconds, variant};
-use crate::output::report::{OutputFormat, Report, print, warn};
+use crate::output::pipe::{is_reader_gone, wait_until_read};
+use crate::output::report::{OutputFormat, Report, print_bytes, warn};
 use crate::output::text;
 use crate::queries::selection::{Content, Selection};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 const DEFAULT_IDLE: Duration = Duration::from_secs(2);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// A commit waits for a round of syncs, so the offsets are committed only after this time or this many messages.
+/// A kill repeats the messages since the last commit.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_UNCOMMITTED: u64 = 5000;
+const COMMIT_RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long the final offset commit is retried, so that it can outlast a failover.
 const COMMIT_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -43,6 +50,9 @@ struct ConsumeArgs {
     /// Consumes as this group and commits its offsets; without it, commits nothing
     #[arg(short, long)]
     group: Option<String>,
+    /// With -g and --tags or --sql: a group that exists skips the messages that do not match
+    #[arg(long, requires = "group")]
+    skip_rest: bool,
     #[command(flatten)]
     period: Period,
     #[command(flatten)]
@@ -149,11 +159,28 @@ impl<'g> Output<'g> {
             Some(file) => file
                 .write_all(&bytes)
                 .map_err(|error| Failure::io("cannot write the message", error)),
-            None if self.message_format == MessageFormat::Body => std::io::stdout()
-                .lock()
-                .write_all(&bytes)
-                .map_err(|_| Failure::ReaderGone),
-            None => print(&String::from_utf8_lossy(&bytes)),
+            None => print_bytes(&bytes),
+        }
+    }
+
+    /// Returns once the messages since the last commit have reached their file or their reader.
+    async fn prepare_commit(&mut self) -> Result<(), Failure> {
+        let has_reached_max = self.has_reached_max();
+        match &mut self.file {
+            Some(file) => file
+                .flush()
+                .map_err(|error| Failure::io("cannot write the messages", error)),
+            None if self.path.is_some() => Ok(()),
+            // A reader that has got all that `--max` has asked for need not wait for the end.
+            None if has_reached_max => wait_until_read().await,
+            None => {
+                wait_until_read().await?;
+                // `head` takes more from a pipe than it shows.
+                match is_reader_gone() {
+                    true => Err(Failure::ReaderGone),
+                    false => Ok(()),
+                }
+            }
         }
     }
 
@@ -174,22 +201,56 @@ impl<'g> Output<'g> {
     }
 }
 
-async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
-    let topic = &args.topic;
-    let is_idle_without_group = args.idle.is_some() && args.group.is_none();
-    refuse_without(is_idle_without_group, "--idle", "--group")?;
-    let selection = Selection::new(&args.period, &args.content)?;
+async fn group_exists(cx: &Context, group: &str, topic: &str) -> Result<bool, Failure> {
+    for (_, addr) in cx.admin.brokers_of(topic).await? {
+        if cx.admin.group_config(&addr, group).await?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The group's offsets move past the messages that the command does not select. A group that the command creates has
+/// never wanted those.
+async fn refuse_accidental_skips(
+    cx: &Context,
+    args: &ConsumeArgs,
+    group: &str,
+) -> Result<(), Failure> {
     for (option, is_given) in [
         ("--begin", args.period.begin.is_some()),
         ("--end", args.period.end.is_some()),
         ("--where", args.content.condition.is_some()),
         ("--text", args.content.text.is_some()),
     ] {
-        if is_given && args.group.is_some() {
+        if is_given {
             return Err(Failure::Usage(format!(
                 "with -g, the group would lose the messages that {option} passes over: leave out -g"
             )));
         }
+    }
+    let has_tags = !matches!(&*args.content.tags, "" | "*");
+    let why = match (has_tags, args.content.sql.is_some(), args.skip_rest) {
+        (false, false, false) | (true, false, true) | (false, true, true) => return Ok(()),
+        (false, false, true) => "--skip-rest needs --tags or --sql",
+        // The broker would know only the SQL filter, and could not keep the rest for the group's running members.
+        (true, true, _) => "with -g, give either --tags or --sql. In SQL, the tag is TAGS",
+        (_, _, false) if !group_exists(cx, group, &args.topic).await? => return Ok(()),
+        (_, _, false) => {
+            "with -g, the group would lose the messages that do not match: leave out -g to look at messages, or add \
+             --skip-rest if the group wants no others"
+        }
+    };
+    Err(Failure::Usage(why.to_owned()))
+}
+
+async fn consume(cx: &Context, args: &ConsumeArgs) -> Outcome {
+    let topic = &args.topic;
+    let is_idle_without_group = args.idle.is_some() && args.group.is_none();
+    refuse_without(is_idle_without_group, "--idle", "--group")?;
+    let selection = Selection::new(&args.period, &args.content)?;
+    if let Some(group) = &args.group {
+        refuse_accidental_skips(cx, args, group).await?;
     }
     let mut output = Output::from_args(args, cx.form)?;
     cx.record_unreached_sets_of_topic(topic).await?;
@@ -295,12 +356,15 @@ async fn consume_as_group(
         Expression::Tags(tags) => Filter::tags(tags),
         Expression::Sql(sql) => Filter::sql(sql),
     };
+    // With one message in each poll, the offsets can end exactly at `--max`. The consumer holds a message until it is
+    // committed, so its limits must leave room to fetch the next ones.
     let mut builder = cx
         .client
         .pull_consumer(group)
-        .start_from(StartFrom::Beginning)
         .subscribe(topic, filter)
         .auto_commit(false)
+        .max_held_messages(2 * MAX_UNCOMMITTED as usize)
+        .max_span(i64::MAX)
         .max_polled(1);
     let retry_topic = name::retry_topic(group);
     if *topic != retry_topic
@@ -314,7 +378,7 @@ async fn consume_as_group(
         Duration::ZERO => Duration::MAX,
         idle => idle,
     };
-    // The consumer must shut down even after a failure, or its queue locks would block the next run.
+    // The consumer must stop even after a failure, or its queue locks would block the next run.
     let copy_result = copy_until_idle(&consumer, topic, selection, &mut output, idle).await;
     // Once `--max` messages are written, an unreadable queue no longer matters.
     let failing = consumer
@@ -324,25 +388,34 @@ async fn consume_as_group(
     let failing = Vec::from_iter(failing.map(|(queue, error)| {
         format!("queue {} of {}: {error}", queue.queue_id, queue.broker_name)
     }));
-    // The consumer retries a refused pull, and `poll` returns no error for it, so a forbidden topic or a fenced site
-    // would look empty. If nothing was written, look for such an error in the consumer's status.
+    // The consumer retries a refused pull, and `poll` returns no error for it, so a fenced site would look
+    // empty. If nothing was written, look for such an error in the consumer's status.
     let mut errors = consumer
         .status()
         .problems
         .into_iter()
         .map(|problem| problem.error);
     let refusal = errors
-        .find(|error| {
-            error.kind() == ErrorKind::PermissionDenied
-                || error.refusal_kind() == Some(RefusalKind::Fenced)
-        })
+        .find(|error| error.refusal_kind() == Some(RefusalKind::Fenced))
         .filter(|_| output.written == 0);
-    consumer.shutdown().await;
+    let stopped = consumer.stop().await;
     copy_result?;
     if let Some(refusal) = refusal {
         return Err(refusal.into());
     }
+    stopped?;
     Ok(output.finish()?.with_failures(failing))
+}
+
+/// Listens on another thread, because this one may be blocked by a full pipe, and a second signal must end the process.
+fn listen_for_signals() -> std::io::Result<Shutdown> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    // It has to run until the process ends: the signals never get their default action back.
+    let runtime = ManuallyDrop::new(builder.worker_threads(1).enable_io().build()?);
+    let _entered = runtime.enter();
+    let shutdown = Shutdown::new();
+    shutdown.on_signals()?;
+    Ok(shutdown)
 }
 
 async fn copy_until_idle(
@@ -352,13 +425,17 @@ async fn copy_until_idle(
     output: &mut Output<'_>,
     idle: Duration,
 ) -> Result<(), Failure> {
+    let shutdown =
+        listen_for_signals().map_err(|error| Failure::io("cannot listen for signals", error))?;
+    let wants_no_more = |output: &Output<'_>| output.has_reached_max() || shutdown.is_requested();
     let mut last_activity = Instant::now();
+    let (mut committed_at, mut committed_count) = (Instant::now(), 0);
     let mut commit_failing_since = None;
     loop {
-        let polled = if output.has_reached_max() {
+        let polled = if wants_no_more(output) {
             Vec::new()
         } else {
-            consumer.poll(POLL_INTERVAL).await?
+            consumer.poll(COMMIT_INTERVAL).await?
         };
         for message in polled {
             let is_selected = selection.matches(&message);
@@ -371,23 +448,36 @@ async fn copy_until_idle(
             }
             last_activity = Instant::now();
         }
-        // Flush before committing, so that no offset is committed for a message that is not in the file.
-        if let Some(file) = &mut output.file {
-            file.flush()
-                .map_err(|error| Failure::io("cannot write the messages", error))?;
+        let is_done = wants_no_more(output) || last_activity.elapsed() >= idle;
+        let is_due = committed_at.elapsed() >= COMMIT_INTERVAL
+            || output.written - committed_count >= MAX_UNCOMMITTED;
+        if !is_done && !is_due {
+            continue;
         }
-        let is_done = output.has_reached_max() || last_activity.elapsed() >= idle;
-        match consumer.commit().await {
+        output.prepare_commit().await?;
+        let committed = consumer.commit().await;
+        if committed.is_ok() {
+            (committed_at, committed_count) = (Instant::now(), output.written);
+        }
+        match committed {
             // Commits work again. Restart the idle timer, since the outage may have held messages back.
             Ok(()) if commit_failing_since.take().is_some() => last_activity = Instant::now(),
             Ok(()) if is_done => return Ok(()),
             Ok(()) => {}
             Err(error) => {
                 let since = *commit_failing_since.get_or_insert_with(Instant::now);
-                if !error.is_retryable() || is_done && since.elapsed() > COMMIT_RETRY_TIMEOUT {
+                // The queue has gone to another member, or a new master lacks messages that were read. The group
+                // continues at an earlier offset, so nothing is lost.
+                let is_lost = matches!(error, Error::CommitLost { .. });
+                let may_recover =
+                    is_lost || matches!(error, Error::NotOwner { .. }) || error.is_retryable();
+                if !may_recover || is_done && since.elapsed() > COMMIT_RETRY_TIMEOUT {
                     return Err(error.into());
                 }
-                tokio::time::sleep(POLL_INTERVAL).await;
+                if is_lost {
+                    warn(&format!("mqadmin: warning: {error}"));
+                }
+                tokio::time::sleep(COMMIT_RETRY_PAUSE).await;
             }
         }
     }

@@ -3,6 +3,7 @@
 
 use clap::Args;
 use minimq_client::Delivery;
+use minimq_journal::FirstStored;
 use minimq_protocol::name;
 use serde_json::json;
 
@@ -216,7 +217,10 @@ fn add_terminal_details(
     let origin = [
         ("Sent at:", text::time_or_na(message.born_ms())),
         ("Sent by:", message.born_host().to_string()),
-        ("Dead since:", text::time_or_na(message.stored_ms())),
+        (
+            "Dead since:",
+            text::time_or_na(FirstStored::of(message.record()).at_ms),
+        ),
     ];
     report
         .line(body)

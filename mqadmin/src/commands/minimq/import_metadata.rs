@@ -4,11 +4,12 @@
 //! With a catalog, each entry is sent to the proposer. Without one, it is sent to the master of each set.
 
 use std::slice;
-use std::sync::Arc;
 
 use clap::Args;
 use minimq_client::Error;
-use minimq_protocol::body::{FullGroup, FullGroupTable, FullTopic, FullTopicTable};
+use minimq_protocol::body::{
+    SubscriptionGroupConfig, SubscriptionGroupWrapper, TopicConfig, TopicConfigWrapper,
+};
 use minimq_protocol::internal::catalog::setting::Kind;
 use minimq_protocol::name;
 use serde_json::json;
@@ -22,7 +23,6 @@ use crate::operations::catalog::applied::{ApplyOutcome, ChangedEntries, wait_unt
 use crate::operations::catalog::topics::no_active_set;
 use crate::operations::risks::{Caller, has_ignored_exponential_settings, warn_of_group_risks};
 use crate::operations::topic_plan::TopicPlan;
-use crate::operations::topics::{changes_text, prefixed_changes};
 use crate::output::report::Report;
 use crate::queries::placements::{TopicBySet, read_auto_created, read_from_catalog};
 use crate::queries::topics::{has_priorities, reserve_hours};
@@ -49,8 +49,8 @@ struct ImportMetadataArgs {
 
 /// The file's topics and groups, except the system's own. The warnings name content that is not imported.
 struct Metadata {
-    topics: Vec<FullTopic>,
-    groups: Vec<FullGroup>,
+    topics: Vec<TopicConfig>,
+    groups: Vec<SubscriptionGroupConfig>,
     warnings: Vec<String>,
 }
 
@@ -60,10 +60,10 @@ fn read_metadata_file(path: &str) -> Result<Metadata, Failure> {
     let invalid_file = |why: &dyn std::fmt::Display| {
         Failure::Refused(format!("{path} is no file of exportMetadata: {why}"))
     };
-    let topics = FullTopicTable::from_json(&text)
+    let topics = TopicConfigWrapper::from_json(&text)
         .map_err(|error| invalid_file(&error))?
         .topic_config_table;
-    let groups = FullGroupTable::from_json(&text)
+    let groups = SubscriptionGroupWrapper::from_json(&text)
         .map_err(|error| invalid_file(&error))?
         .subscription_group_table;
     if topics.is_empty() && groups.is_empty() {
@@ -79,18 +79,18 @@ fn read_metadata_file(path: &str) -> Result<Metadata, Failure> {
         .into_iter()
         .filter(|(key, _)| !name::is_system_topic(key))
         .map(|(key, mut topic)| {
-            Arc::make_mut(&mut topic.base).topic_name = key;
+            topic.topic_name = key;
             topic
         });
     let groups = groups
         .into_iter()
         .filter(|(key, _)| !is_built_in(key))
         .map(|(key, mut group)| {
-            Arc::make_mut(&mut group.base).group_name = key;
+            group.group_name = key;
             // RocketMQ 5's mqadmin exports the default retry policy for every group. Drop that policy, because
             // a 4.x broker ignores policies, and an ignored policy fails the import. Keep a policy that has exponential
             // settings but no type, so that the user is warned that they have no effect.
-            let policy = &mut group.extras.group_retry_policy;
+            let policy = &mut group.group_retry_policy;
             policy.take_if(|policy| {
                 policy.customized.is_none()
                     && policy
@@ -120,11 +120,9 @@ async fn check_risks(
     catalog: Option<&CatalogView>,
     before: &TopicBySet,
     sets: &[&str],
-    topic: &FullTopic,
+    topic: &TopicConfig,
 ) -> Result<(), Failure> {
-    let after = sets
-        .iter()
-        .map(|&set| (set.to_owned(), (*topic.base).clone()));
+    let after = sets.iter().map(|&set| (set.to_owned(), topic.clone()));
     let plan = TopicPlan {
         name: &topic.topic_name,
         catalog,
@@ -138,19 +136,19 @@ async fn check_risks(
 async fn import_topic_at_master(
     cx: &Context,
     addr: &str,
-    topic: &FullTopic,
-    existing: Option<&FullTopic>,
+    topic: &TopicConfig,
+    existing: Option<&TopicConfig>,
 ) -> Result<(), Failure> {
     let before = TopicBySet::from_iter(existing.map(|topic| (addr.to_owned(), topic.clone())));
     check_risks(cx, None, &before, &[addr], topic).await?;
-    Ok(cx.admin.create_full_topic(addr, topic).await?)
+    Ok(cx.admin.create_topic(addr, topic).await?)
 }
 
 async fn import_topic_via_catalog(
     cx: &Context,
     catalog: &CatalogView,
     sets: &[&str],
-    topic: &FullTopic,
+    topic: &TopicConfig,
 ) -> Result<(), Failure> {
     // A topic that the catalog lacks may still exist at brokers that have auto-created it.
     let before = match read_from_catalog(cx, catalog, &topic.topic_name).await? {
@@ -158,30 +156,22 @@ async fn import_topic_via_catalog(
         None => read_auto_created(cx, catalog, &topic.topic_name).await,
     };
     check_risks(cx, Some(catalog), &before, sets, topic).await?;
-    let changes = prefixed_changes(None, topic.extras.attributes.clone())
-        .map(|changes| changes_text(&changes));
-    Ok(cx
-        .admin
-        .place_topic(&catalog.proposer, topic, changes.as_deref(), sets)
-        .await?)
+    Ok(cx.admin.place_topic(&catalog.proposer, topic, sets).await?)
 }
 
 /// Divides the queue counts among the sets, because an exported count is the sum over the cluster's masters.
-fn divide_queue_counts(topics: &mut [FullTopic], groups: &mut [FullGroup], set_count: usize) {
+fn divide_queue_counts(
+    topics: &mut [TopicConfig],
+    groups: &mut [SubscriptionGroupConfig],
+    set_count: usize,
+) {
     // A priority topic has one queue per priority at every set, so its counts are not divided.
-    for topic in topics
-        .iter_mut()
-        .filter(|topic| !has_priorities(topic))
-        .map(|topic| Arc::make_mut(&mut topic.base))
-    {
+    for topic in topics.iter_mut().filter(|topic| !has_priorities(topic)) {
         divide_rounding_up(&mut topic.read_queue_nums, set_count);
         divide_rounding_up(&mut topic.write_queue_nums, set_count);
     }
     for group in groups {
-        divide_rounding_up(
-            &mut Arc::make_mut(&mut group.base).retry_queue_nums,
-            set_count,
-        );
+        divide_rounding_up(&mut group.retry_queue_nums, set_count);
     }
 }
 
@@ -192,10 +182,10 @@ async fn import_at(
     addr: &str,
     catalog: Option<&CatalogView>,
     active_sets: &[&str],
-    topics: &[FullTopic],
-    groups: &[FullGroup],
+    topics: &[TopicConfig],
+    groups: &[SubscriptionGroupConfig],
 ) -> Result<Vec<String>, Error> {
-    let existing_topics = &cx.admin.full_topics(addr).await?.topic_config_table;
+    let existing_topics = &cx.admin.topic_configs(addr).await?.topic_config_table;
     let topic_results = cx
         .map_concurrently(topics, async |topic| match catalog {
             Some(catalog) => import_topic_via_catalog(cx, catalog, active_sets, topic).await,
@@ -207,12 +197,12 @@ async fn import_at(
         .await;
     let existing_groups = cx
         .admin
-        .full_groups(addr)
+        .groups(addr)
         .await
         .unwrap_or_default()
         .subscription_group_table;
-    let import_group = async |group: &FullGroup| {
-        cx.admin.create_full_group(addr, group).await?;
+    let import_group = async |group: &SubscriptionGroupConfig| {
+        cx.admin.create_group(addr, group).await?;
         warn_of_group_risks(cx, existing_groups.get(&group.group_name), group);
         Ok(())
     };
@@ -253,10 +243,6 @@ async fn import(cx: &Context, args: &ImportMetadataArgs) -> Outcome {
         None => (&masters[..], masters.len() + cx.reach.unreached_count()),
     };
     divide_queue_counts(&mut topics, &mut groups, set_count);
-    for group in &mut groups {
-        // A request needs each attribute as `+key`.
-        group.extras.attributes = prefixed_changes(None, group.extras.attributes.take());
-    }
     let (topics, groups) = (&topics, &groups);
     let (answers, mut error_lines) = cx
         .fan_out(recipients, |addr| {

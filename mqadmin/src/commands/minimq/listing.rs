@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use minimq_protocol::body::PlainAccessConfig;
+use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::name::RETRY_PREFIX;
 use serde_json::json;
 
@@ -127,9 +128,7 @@ async fn list_groups(cx: &Context, args: &GroupListArgs) -> Outcome {
     if cx.is_on_terminal() && !args.all {
         return groups_with_lag(cx, &brokers).await;
     }
-    let (answers, failures) = cx
-        .fan_out(&brokers, |addr| cx.admin.full_groups(addr))
-        .await?;
+    let (answers, failures) = cx.fan_out(&brokers, |addr| cx.admin.groups(addr)).await?;
     let groups = flatten_answers(answers, |found| {
         found.subscription_group_table.into_values()
     });
@@ -148,8 +147,9 @@ async fn list_groups(cx: &Context, args: &GroupListArgs) -> Outcome {
             ("#Retry Queues", "", |(_, group)| {
                 plain_cell(group.retry_queue_nums)
             }),
-            ("#Retries", "", |(_, group)| {
-                plain_cell(group.retry_max_times)
+            ("#Retries", "", |(_, group)| match group.retry_max_times {
+                SubscriptionGroupConfig::UNLIMITED_RETRIES => plain_cell("unlimited"),
+                retries => plain_cell(retries),
             }),
             ("#Broker Id", "", |(_, group)| plain_cell(group.broker_id)),
         ],

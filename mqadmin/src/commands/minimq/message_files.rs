@@ -5,13 +5,15 @@ use std::io::{BufRead, Cursor, Read};
 use minimq_client::Message;
 use minimq_common::user_text;
 use minimq_protocol::crc::body_crc;
+use minimq_protocol::internal::dedup::{DEDUP_ID, DEDUP_MARK, id_hash};
 use minimq_protocol::internal::verdicts::FILTER_FAILED_AT;
-use minimq_protocol::message::{MessageView, RecordFields};
+use minimq_protocol::message::{MessageView, RecordFields, RecordRef};
 use minimq_protocol::properties::{NAME_SEPARATOR, PAIR_SEPARATOR, name};
 use minimq_protocol::timer::is_timer_property;
 use serde_json::Value;
 
 use super::send_pipeline::MessageOrigin;
+use crate::commands::shared::formats::MAX_PLAIN_BODY_BYTES;
 use crate::failure::{Failure, cannot};
 use crate::output::text;
 
@@ -41,6 +43,7 @@ const IGNORED_FIELDS: &[&str] = &[
     "storeHost",
     "sysFlag",
     "bodyLength",
+    "size",
 ];
 
 /// Properties that clients and brokers set themselves, in addition to [`name::RESERVED`].
@@ -169,16 +172,49 @@ impl MessageSpec {
                 }
             }
         }
-        // The field `stored` marks a message that `consume` exported. Its delay has already passed, so drop the delay:
-        // a second one would let later messages overtake it.
+        // The field `stored` marks a message that `consume` exported.
         if object.contains_key("stored") {
-            spec.delay_level = 0;
-            spec.properties.retain(|(name, _)| !is_timer_property(name));
+            spec.mark_as_copy();
         }
         spec.body = hex_body
             .or(text_body)
             .ok_or("it has neither body nor bodyHex")?;
         Ok(spec)
+    }
+
+    /// A copy of a stored message, with its id and its queue's id.
+    pub(crate) fn of_record(record: &RecordRef<'_>) -> Result<Self, String> {
+        let body = record.plain_body(MAX_PLAIN_BODY_BYTES);
+        let mut spec = Self {
+            body: body
+                .map_err(|error| format!("its body cannot be unpacked: {error}"))?
+                .into_owned(),
+            flag: record.flag(),
+            origin: MessageOrigin {
+                id: record.unique_key().map(str::to_owned),
+                born_ms: Some(record.born_timestamp()),
+                broker: None,
+                queue_id: Some(record.queue_id()),
+            },
+            ..Self::default()
+        };
+        for (name, value) in record.properties().iter() {
+            spec.add_property(name, value.to_owned())?;
+        }
+        spec.mark_as_copy();
+        Ok(spec)
+    }
+
+    fn mark_as_copy(&mut self) {
+        // The delay has already passed, and a second one would let later messages overtake this one.
+        self.delay_level = 0;
+        self.properties
+            .retain(|(name, _)| !is_timer_property(name) && name != DEDUP_MARK);
+        // Stored messages may share a deduplication id, and are no repeats of each other. Mark the id as inherited,
+        // also if the message was stored without a mark.
+        let id = self.properties.iter().find(|(name, _)| name == DEDUP_ID);
+        let mark = id.map(|(_, id)| (DEDUP_MARK.to_owned(), id_hash(id)));
+        self.properties.extend(mark);
     }
 
     fn add_property(&mut self, name: &str, value: String) -> Result<(), String> {

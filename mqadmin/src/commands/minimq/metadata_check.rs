@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_common::similar::most_similar;
-use minimq_protocol::body::{FullGroup, FullTopic};
+use minimq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use minimq_protocol::perm;
 use serde_json::Value;
 
@@ -15,8 +15,8 @@ use crate::queries::body_text::json_of;
 /// not imported, or an error for the first invalid value.
 pub(super) fn check_entries(
     text: &[u8],
-    topics: &BTreeMap<String, FullTopic>,
-    groups: &BTreeMap<String, FullGroup>,
+    topics: &BTreeMap<String, TopicConfig>,
+    groups: &BTreeMap<String, SubscriptionGroupConfig>,
 ) -> Result<Vec<String>, String> {
     let file: Value =
         serde_json::from_slice(text).map_err(|error| format!("it is not JSON: {error}"))?;

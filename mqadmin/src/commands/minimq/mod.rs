@@ -23,6 +23,7 @@ pub(crate) mod message_files;
 mod metadata_check;
 pub(crate) mod queue_offset;
 pub(crate) mod quotas;
+pub(crate) mod resend;
 pub(crate) mod retention;
 pub(crate) mod send;
 mod send_input;

@@ -11,6 +11,7 @@ use crate::failure::Failure;
 use crate::operations::one_queue::{OffsetChange, Position};
 use crate::options::values::integer;
 use crate::output::report::Report;
+use crate::queries::effects::SeekEffect;
 use crate::queries::one_queue::describe_message;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
@@ -96,7 +97,9 @@ pub(crate) async fn run_set_queue_offset(cx: &Context, args: &SetQueueOffsetArgs
     let position = args.queue.position(cx).await?;
     let change = position.plan_move(args.from, args.to)?;
     position.apply(cx, &change).await?;
-    Ok(offset_change_report(&position, &change))
+    let mut effect = SeekEffect::default();
+    effect.add_move(change.from, change.to);
+    Ok(offset_change_report(&position, &change).with_effect(effect.sentences()))
 }
 
 pub(crate) fn offset_change_report(position: &Position<'_>, change: &OffsetChange) -> Report {

@@ -15,6 +15,7 @@ use crate::output::columns::{Cell, Column, formatted_cell, json_rows, plain_cell
 use crate::output::report::{Colour, Report};
 use crate::output::text;
 use crate::queries::disk::estimate_reclaim;
+use crate::queries::effects::{count_before, waiting_for};
 use crate::queries::overview::size;
 use crate::queries::ranking::TopicTotal;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
@@ -207,10 +208,30 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
     let reclaim_note = latest_reclaim
         .filter(|_| cx.is_on_terminal())
         .map(|reclaim| reclaim.explanation());
+    let effect = match cx.dry_run {
+        true => purge_effect(cx, &brokers, topic, before).await.ok(),
+        false => None,
+    };
     Ok(Report::new(json)
         .lines(lines)
         .lines(reclaim_note)
+        .with_effect(effect)
         .with_failures(failures))
+}
+
+async fn purge_effect(
+    cx: &Context,
+    masters: &[String],
+    topic: &str,
+    before: Option<i64>,
+) -> Result<String, Failure> {
+    let purged = text::count(count_before(cx, masters, topic, before).await?, "message");
+    Ok(match waiting_for(cx, masters, topic).await {
+        Some(waiting) => {
+            format!("The purge removes {purged}. It leaves {waiting}, to arrive later")
+        }
+        None => format!("The purge removes {purged}"),
+    })
 }
 
 fn time_cell(ms: Option<i64>) -> Cell {

@@ -2,16 +2,17 @@
 //! benchmark.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use indicatif::ProgressBar;
-use minimq_client::{Error, SendReceipt, SendStatus};
+use minimq_client::Error;
 use minimq_common::shutdown::Shutdown;
-use minimq_protocol::body::TopicExtras;
-use minimq_protocol::internal::dedup::{DEDUP_ID, WINDOW_ATTRIBUTE};
+use minimq_protocol::internal::dedup::DEDUP_ID;
+use minimq_protocol::properties::name::SHARDING_KEY;
 use serde_json::json;
 
 use super::send_input::{Delay, Envelope, Framing, Input, MAX_CHUNK_MESSAGES, Messages, Source};
@@ -19,7 +20,7 @@ use super::send_pipeline::TopicSender;
 use crate::connection::context::Context;
 use crate::dialect;
 use crate::failure::Failure;
-use crate::operations::sending::{PRODUCER_GROUP, chosen_queue};
+use crate::operations::sending::{PRODUCER_GROUP, Stored, chosen_queue};
 use crate::options::values::{FreeText, integer, refuse_without, variant, within};
 use crate::output::report::{Report, warn};
 use crate::output::{terminal, text};
@@ -65,8 +66,8 @@ struct SendArgs {
     /// The queue's id, 0 if omitted; needs -b
     #[arg(short = 'i', long = "qid", value_parser = integer::<i32>)]
     queue_id: Option<i32>,
-    /// Sends this many messages, --parallel at a time, and shows their rate and latency. Repeats the given bodies, or a
-    /// random one
+    /// Sends this many messages, --parallel at a time (by default up to 256), and shows their rate and latency. Repeats
+    /// the given bodies, or a random one
     #[arg(long, conflicts_with_all = ["file", "each"], value_parser = within(1..=u32::MAX as usize))]
     count: Option<usize>,
     /// With --count: size of the random body in bytes [default: 1024]
@@ -170,13 +171,17 @@ fn parse_properties(envelope: &Envelope) -> Result<Vec<(String, String)>, Failur
         }
         properties.push((name.to_owned(), value.to_owned()));
     }
-    if let Some(id) = envelope.dedup_id.as_deref() {
-        if properties.iter().any(|(name, _)| *name == DEDUP_ID) {
+    for (option, property, value) in [
+        ("--dedup-id", DEDUP_ID, &envelope.dedup_id),
+        ("--message-group", SHARDING_KEY, &envelope.message_group),
+    ] {
+        let Some(value) = value else { continue };
+        if properties.iter().any(|(name, _)| *name == property) {
             return Err(Failure::Usage(format!(
-                "give only one of --dedup-id and --property {DEDUP_ID}"
+                "give only one of {option} and --property {property}"
             )));
         }
-        properties.push((DEDUP_ID.to_owned(), id.to_owned()));
+        properties.push((property.to_owned(), value.clone()));
     }
     Ok(properties)
 }
@@ -204,43 +209,21 @@ async fn check_delay_level(cx: &Context, level: i32) -> Result<(), Failure> {
     }
 }
 
-/// Whether the topic does not exist, or `has_setting` is false at one of its brokers. A failure to read the settings is
-/// ignored, because a producer's account may not be allowed to read them.
-async fn topic_lacks_setting(
-    cx: &Context,
-    topic: &str,
-    has_setting: fn(&TopicExtras) -> bool,
-) -> bool {
+/// Whether the topic does not exist, or is not of the type `PRIORITY` at one of its brokers. A failure to read the
+/// settings is ignored, because a producer's account may not be allowed to read them.
+async fn lacks_priorities(cx: &Context, topic: &str) -> bool {
     let brokers = match cx.admin.brokers_of(topic).await {
         Ok(brokers) => brokers,
         Err(error) => return matches!(error, Error::TopicNotFound { .. }),
     };
     let tables = cx
-        .map_concurrently(&brokers, |(_, addr)| cx.admin.full_topics(addr))
+        .map_concurrently(&brokers, |(_, addr)| cx.admin.topic_configs(addr))
         .await;
     tables
         .iter()
         .flatten()
         .filter_map(|table| table.topic_config_table.get(topic))
-        .any(|settings| !has_setting(&settings.extras))
-}
-
-/// Rejects `--dedup-id` for a topic without a deduplication window. Brokers would accept the id, but still store every
-/// duplicate.
-async fn check_dedup_window(cx: &Context, topic: &str) -> Result<(), Failure> {
-    let has_window = |extras: &TopicExtras| {
-        extras
-            .attributes
-            .as_ref()
-            .is_some_and(|all| all.contains_key(WINDOW_ATTRIBUTE))
-    };
-    if topic_lacks_setting(cx, topic, has_window).await {
-        return Err(Failure::Usage(format!(
-            "--dedup-id needs a topic with {WINDOW_ATTRIBUTE}: set it with `mqadmin topic alter {topic} --set \
-             {WINDOW_ATTRIBUTE}=120`, or with `topic create` if the topic is new"
-        )));
-    }
-    Ok(())
+        .any(|settings| settings.message_type() != Some("PRIORITY"))
 }
 
 fn check_priority_conflicts(args: &SendArgs) -> Result<(), Failure> {
@@ -261,11 +244,7 @@ fn check_priority_conflicts(args: &SendArgs) -> Result<(), Failure> {
 }
 
 async fn check_priority_topic(cx: &Context, topic: &str) -> Result<(), Failure> {
-    if !topic_lacks_setting(cx, topic, |extras| {
-        extras.message_type() == Some("PRIORITY")
-    })
-    .await
-    {
+    if !lacks_priorities(cx, topic).await {
         return Ok(());
     }
     Err(Failure::Usage(format!(
@@ -287,9 +266,6 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
     if let Some(Delay::Level(level)) = envelope.delay {
         check_delay_level(cx, level).await?;
     }
-    if envelope.dedup_id.is_some() {
-        check_dedup_window(cx, topic).await?;
-    }
     if envelope.priority.is_some() {
         check_priority_topic(cx, topic).await?;
     }
@@ -307,14 +283,10 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
     let (bar, speed) = (progress_bar(&input.source), RefCell::default());
     let start = Instant::now();
     let sender = TopicSender {
-        cx,
-        producer: &producer,
         fixed_queue,
-        queues: None,
-        failed_queues: Default::default(),
-        speed: &speed,
+        ..TopicSender::new(cx, &producer, &speed)
     };
-    let summary = send_all(input, sender, &bar).await;
+    let summary = send_all(input.spawn_reader(), sender, &bar).await;
     let elapsed = start.elapsed();
     bar.finish_and_clear();
     producer.shutdown().await;
@@ -362,8 +334,8 @@ async fn dry_run_report(mut messages: Messages, topic: &str) -> Outcome {
 }
 
 /// Sends messages as soon as they are read. Messages read before a signal or an invalid line are still sent.
-async fn send_all(
-    input: Input,
+pub(super) async fn send_all(
+    mut messages: Messages,
     mut sender: TopicSender<'_>,
     bar: &ProgressBar,
 ) -> Result<SendSummary, Failure> {
@@ -371,7 +343,6 @@ async fn send_all(
     shutdown
         .on_signals()
         .map_err(|error| Failure::io("cannot listen for signals", error))?;
-    let mut messages = input.spawn_reader();
     let mut summary = SendSummary::default();
     loop {
         let mut read_results = Vec::new();
@@ -394,7 +365,11 @@ async fn send_all(
             }
         }
         let had_failed = summary.failed > 0;
-        for outcome in sender.send(chunk).await? {
+        let topics = Vec::from_iter(chunk.iter().map(|(message, _)| message.topic().to_owned()));
+        for (outcome, topic) in sender.send(chunk).await?.into_iter().zip(topics) {
+            if !matches!(outcome, Some(Ok(_))) {
+                summary.failed_topics.insert(topic);
+            }
             summary.record(outcome);
         }
         bar.set_position(summary.sent);
@@ -403,14 +378,15 @@ async fn send_all(
             && !had_failed
             && !messages.is_closed()
         {
-            bar.suspend(|| warn(&format!("mqadmin send: a message was not sent: {error}")));
+            bar.suspend(|| warn(&format!("mqadmin: a send has failed: {error}")));
         }
     }
 }
 
 #[derive(Default)]
-struct SendSummary {
-    sent: u64,
+pub(super) struct SendSummary {
+    pub(super) sent: u64,
+    pub(super) failed_topics: BTreeSet<String>,
     duplicates: u64,
     /// Messages that the master has stored, but whose flush or replication was not confirmed.
     unconfirmed: u64,
@@ -424,17 +400,20 @@ struct SendSummary {
 
 impl SendSummary {
     /// An `outcome` of `None` means that the message was not attempted, because an earlier message had failed.
-    fn record(&mut self, outcome: Option<Result<SendReceipt, Error>>) {
+    fn record(&mut self, outcome: Option<Result<Stored, Error>>) {
         match outcome {
             None => self.failed += 1,
             Some(Err(error)) => {
                 self.failed += 1;
                 self.last_error = Some(error);
             }
-            Some(Ok(receipt)) => {
+            Some(Ok(Stored {
+                receipt,
+                unconfirmed,
+            })) => {
                 self.sent += 1;
                 self.duplicates += u64::from(receipt.is_duplicate());
-                self.unconfirmed += u64::from(receipt.status != SendStatus::Stored);
+                self.unconfirmed += u64::from(unconfirmed.is_some());
                 if self.ids.len() < MAX_REPORTED_IDS {
                     self.recall_handles
                         .extend(receipt.recall_handle().map(str::to_owned));
@@ -444,27 +423,42 @@ impl SendSummary {
         }
     }
 
-    fn report(mut self, topic: &str, elapsed: Duration) -> Outcome {
-        let (sent, ms) = (self.sent, elapsed.as_millis() as u64);
-        if sent == 0
-            && let Some(failure) = self
-                .stop_reason
-                .take()
-                .or(self.last_error.take().map(Failure::from))
-        {
-            return Err(failure);
+    pub(super) fn fail_if_nothing_is_sent(&mut self) -> Result<(), Failure> {
+        if self.sent > 0 {
+            return Ok(());
         }
+        let last_error = self.last_error.take().map(Failure::from);
+        self.stop_reason.take().or(last_error).map_or(Ok(()), Err)
+    }
+
+    pub(super) fn duplicates_line(&self) -> Option<String> {
+        let duplicates = text::count_as(self.duplicates, "duplicate was", "duplicates were");
+        (self.duplicates > 0).then(|| format!("{duplicates} not stored again."))
+    }
+
+    pub(super) fn into_failures(self) -> impl Iterator<Item = String> {
+        let unconfirmed = (self.unconfirmed > 0).then(|| {
+            let messages = text::count(self.unconfirmed, "message");
+            format!("the master has stored {messages} that its disk or its slaves did not confirm, and may lose them")
+        });
+        let failed = text::count_as(self.failed, "message was", "messages were");
+        let failed = (self.last_error).map(|error| format!("{failed} not sent, the last: {error}"));
+        let stopped =
+            (self.stop_reason).map(|failure| format!("stopped there: {}", failure.describe()));
+        [unconfirmed, failed, stopped].into_iter().flatten()
+    }
+
+    fn report(mut self, topic: &str, elapsed: Duration) -> Outcome {
+        self.fail_if_nothing_is_sent()?;
+        let (sent, ms) = (self.sent, elapsed.as_millis() as u64);
         let mut json = json!({ "topic": topic, "sent": sent, "failed": self.failed, "ms": ms, "ids": self.ids });
         let mut lines = vec![format!(
             "{} sent to {topic} in {ms} ms",
             text::count(sent, "message")
         )];
-        if self.duplicates > 0 {
+        if let Some(line) = self.duplicates_line() {
             json["duplicates"] = json!(self.duplicates);
-            let duplicates = text::count_as(self.duplicates, "duplicate was", "duplicates were");
-            lines.push(format!(
-                "{duplicates} not stored again ({WINDOW_ATTRIBUTE})."
-            ));
+            lines.push(line);
         }
         if !self.recall_handles.is_empty() {
             json["recallHandles"] = json!(self.recall_handles);
@@ -474,21 +468,8 @@ impl SendSummary {
                 format!("They wait for their time: `mqadmin timer list {topic}` shows them.")
             });
         }
-        let unconfirmed = (self.unconfirmed > 0).then(|| {
-            let messages = text::count(self.unconfirmed, "message");
-            format!("the master has stored {messages} that its disk or its slaves did not confirm")
-        });
-        let failed = text::count_as(self.failed, "message was", "messages were");
         Ok(Report::new(json)
             .lines(lines)
-            .with_warnings(unconfirmed)
-            .with_failures(
-                self.last_error
-                    .map(|error| format!("{failed} not sent, the last: {error}")),
-            )
-            .with_failures(
-                self.stop_reason
-                    .map(|failure| format!("stopped there: {}", failure.describe())),
-            ))
+            .with_failures(self.into_failures()))
     }
 }

@@ -27,6 +27,19 @@ type NumberedLine = Result<(u64, Vec<u8>), Failure>;
 type ReadResult = Result<(Message, MessageOrigin), Failure>;
 /// The messages from the reading thread, which stops after sending an error.
 pub(super) type Messages = mpsc::Receiver<ReadResult>;
+pub(super) type MessageSink = mpsc::Sender<ReadResult>;
+
+pub(super) fn spawn_reader(
+    read: impl FnOnce(&MessageSink) -> Result<(), Failure> + Send + 'static,
+) -> Messages {
+    let (sink, messages) = mpsc::channel(MAX_CHUNK_MESSAGES);
+    std::thread::spawn(move || {
+        if let Err(failure) = read(&sink) {
+            let _ = sink.blocking_send(Err(failure));
+        }
+    });
+    messages
+}
 
 /// What one message of a file is.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -85,6 +98,9 @@ pub(super) struct Envelope {
     /// Tag of every message
     #[arg(short = 'c', long)]
     pub(super) tags: Option<OrEmpty>,
+    /// Message group of every message; they go to the group's queue, in input order
+    #[arg(long, conflicts_with_all = ["broker", "priority"], value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(super) message_group: Option<String>,
     /// A property of every message, as name=value; may be repeated or comma-separated
     #[arg(long = "property")]
     pub(super) properties: Vec<String>,
@@ -100,7 +116,7 @@ pub(super) struct Envelope {
     /// Priority of every message, from 0; it chooses the queue
     #[arg(long, value_parser = within(0..=u16::MAX))]
     pub(super) priority: Option<u16>,
-    /// Deduplication id for a single message; a topic with dedup.window stores it once, however often it is sent
+    /// Deduplication id for a single message; it is stored once within two minutes, or the topic's dedup.window
     #[arg(long)]
     pub(super) dedup_id: Option<String>,
 }
@@ -132,16 +148,10 @@ impl Input {
     }
 
     pub(super) fn spawn_reader(self) -> Messages {
-        let (sender, messages) = mpsc::channel(MAX_CHUNK_MESSAGES);
-        std::thread::spawn(move || {
-            if let Err(failure) = self.read_into(&sender) {
-                let _ = sender.blocking_send(Err(failure));
-            }
-        });
-        messages
+        spawn_reader(move |sink| self.read_into(sink))
     }
 
-    fn read_into(&self, sender: &mpsc::Sender<ReadResult>) -> Result<(), Failure> {
+    fn read_into(&self, sender: &MessageSink) -> Result<(), Failure> {
         let mut messages = self.open()?.fuse();
         while let Some((message, origin)) = messages.next().transpose()? {
             if self.envelope.dedup_id.is_some() && messages.next().transpose()?.is_some() {

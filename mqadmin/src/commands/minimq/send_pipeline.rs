@@ -1,15 +1,25 @@
 //! Sends the messages that `mqadmin send` has read. Messages exported by `consume --each json` keep their ids and born
-//! timestamps. Those from the same source queue go to the same target queue, in their original order.
+//! timestamps. Those from the same source queue go to the same target queue, in their original order. But a message of
+//! a message group goes to the queue of that group.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use minimq_client::{Error, Message, MessageQueue, Producer, SendReceipt};
+use futures_util::{StreamExt, stream};
+use minimq_client::internal::MessageCopy;
+use minimq_client::{Error, Message, MessageQueue, Producer};
 use minimq_protocol::hash::java_string_hash;
 
 use super::send_speed::SendSpeed;
 use crate::connection::context::Context;
+use crate::operations::sending::Stored;
+
+/// The sends in flight without `--parallel`. Each must be answered within its timeout, so there are few under a quota,
+/// and no more than `MAX_BYTES_IN_FLIGHT` allows.
+const FEW_IN_FLIGHT: usize = 16;
+const MANY_IN_FLIGHT: usize = 256;
+const MAX_BYTES_IN_FLIGHT: usize = 4 << 20;
 
 /// The identity and source queue of a message that `consume --each json` has exported. Empty for other input.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,95 +44,168 @@ impl MessageOrigin {
 }
 
 pub(crate) struct TopicSender<'g> {
-    pub(crate) cx: &'g Context,
+    /// The value of `--parallel`.
+    pub(crate) parallel: Option<usize>,
     pub(crate) producer: &'g Producer,
     /// If set, all messages go to this queue.
     pub(crate) fixed_queue: Option<MessageQueue>,
-    /// The topic's queues. They are looked up only once, so that each source queue keeps the same target queue.
-    pub(crate) queues: Option<Vec<MessageQueue>>,
+    /// By topic. They are looked up only once, so that each source queue keeps the same target queue.
+    pub(crate) queues: BTreeMap<String, Vec<MessageQueue>>,
     /// Queues in which a send has failed. They get no more messages, because a later message would overtake the failed
     /// one.
     pub(crate) failed_queues: BTreeSet<MessageQueue>,
     pub(super) speed: &'g RefCell<SendSpeed>,
 }
 
-impl TopicSender<'_> {
-    /// Sends sequentially within a queue, and concurrently across queues. Returns one outcome per message: `None` if it
-    /// was not sent because an earlier send to its queue failed.
+/// Messages that are sent in their order: all those for one queue, or a single one that may go to any queue.
+#[derive(Default)]
+struct Sequence {
+    queue: Option<MessageQueue>,
+    copies: Vec<MessageCopy>,
+    /// One for each of `copies`.
+    places: Vec<Place>,
+}
+
+struct Place {
+    /// Among the messages of all sequences.
+    index: usize,
+    /// Order matters only for message groups and for exported messages (those with a source queue), so only their
+    /// failure stops the queue.
+    is_ordered: bool,
+}
+
+impl Sequence {
+    fn is_stopped_by(&self, outcomes: &[Result<Stored, Error>]) -> bool {
+        let mut sent = self.places.iter().zip(outcomes);
+        sent.any(|(place, outcome)| place.is_ordered && outcome.is_err())
+    }
+}
+
+impl<'g> TopicSender<'g> {
+    pub(super) fn new(cx: &Context, producer: &'g Producer, speed: &'g RefCell<SendSpeed>) -> Self {
+        Self {
+            parallel: cx.common.parallel,
+            producer,
+            fixed_queue: None,
+            queues: BTreeMap::new(),
+            failed_queues: BTreeSet::new(),
+            speed,
+        }
+    }
+
+    /// Sends one batch at a time to each queue, and to the queues concurrently. Returns one outcome per message: `None`
+    /// if it was not sent because an earlier send to its queue failed.
     pub(crate) async fn send(
         &mut self,
         messages: Vec<(Message, MessageOrigin)>,
-    ) -> Result<Vec<Option<Result<SendReceipt, Error>>>, Error> {
-        let first_exported = messages
-            .iter()
-            .find(|(_, origin)| origin.queue_id.is_some());
-        if self.queues.is_none()
-            && self.fixed_queue.is_none()
-            && let Some((message, _)) = first_exported
-        {
-            self.queues = Some(self.producer.queues(message.topic()).await?);
-        }
-        // Split the messages into sequences that are sent concurrently: one per target queue, and one for each message
-        // that may go to any queue.
-        let (mut sequences, mut by_queue) = (Vec::new(), BTreeMap::<_, Vec<usize>>::new());
-        for (index, (_, origin)) in messages.iter().enumerate() {
-            match self
-                .fixed_queue
-                .as_ref()
-                .or_else(|| origin.target_queue(self.queues.as_ref()?))
-            {
-                Some(queue) => by_queue.entry(queue).or_default().push(index),
-                None => sequences.push((None, vec![index])),
-            }
-        }
-        sequences.extend(
-            by_queue
-                .into_iter()
-                .map(|(queue, indexes)| (Some(queue), indexes)),
-        );
-        let (producer, failed_queues, messages) = (self.producer, &self.failed_queues, &messages);
-        let speed = self.speed;
-        let sending = self
-            .cx
-            .map_concurrently(&sequences, |(queue, indexes)| async move {
-                let mut outcomes = Vec::new();
-                // Skip the whole sequence if its queue has failed in an earlier call.
-                for &index in indexes
-                    .iter()
-                    .filter(|_| !queue.is_some_and(|queue| failed_queues.contains(queue)))
-                {
-                    let (message, origin) = &messages[index];
-                    let start = Instant::now();
-                    let outcome = producer
-                        .send_copy(
-                            *queue,
-                            message.clone(),
-                            origin.id.as_deref(),
-                            origin.born_ms,
-                        )
-                        .await;
-                    if outcome.is_ok() {
-                        speed
-                            .borrow_mut()
-                            .record(message.body().len(), start.elapsed());
-                    }
-                    // Order matters only for exported messages (those with a source queue), so only their failure stops
-                    // the queue.
-                    let blocks_queue = outcome.is_err() && origin.queue_id.is_some();
-                    outcomes.push((index, outcome));
-                    if blocks_queue {
-                        return (outcomes, queue.cloned());
-                    }
-                }
-                (outcomes, None)
-            });
+    ) -> Result<Vec<Option<Result<Stored, Error>>>, Error> {
         let mut results: Vec<_> = messages.iter().map(|_| None).collect();
-        for (outcomes, failed_queue) in sending.await {
-            self.failed_queues.extend(failed_queue);
-            for (index, outcome) in outcomes {
-                results[index] = Some(outcome);
+        let sequences = self.split(messages).await?;
+        let in_flight = match self.parallel {
+            Some(parallel) => parallel,
+            None => self.default_in_flight(&sequences).await,
+        };
+        let sending = stream::iter(&sequences).map(|sequence| self.send_sequence(sequence));
+        let all_outcomes: Vec<_> = sending.buffered(in_flight).collect().await;
+        for (sequence, outcomes) in sequences.into_iter().zip(all_outcomes) {
+            if sequence.is_stopped_by(&outcomes) {
+                self.failed_queues.extend(sequence.queue);
+            }
+            for (place, outcome) in sequence.places.iter().zip(outcomes) {
+                results[place.index] = Some(outcome);
             }
         }
         Ok(results)
+    }
+
+    /// Leaves out the messages for `failed_queues`.
+    async fn split(
+        &mut self,
+        messages: Vec<(Message, MessageOrigin)>,
+    ) -> Result<Vec<Sequence>, Error> {
+        let (mut sequences, mut by_queue) = (Vec::new(), BTreeMap::<_, Sequence>::new());
+        for (index, (message, origin)) in messages.into_iter().enumerate() {
+            let (queue, is_ordered) = self.target_of(&message, &origin).await?;
+            let sequence = match &queue {
+                Some(queue) if self.failed_queues.contains(queue) => continue,
+                Some(queue) => by_queue.entry(queue.clone()).or_default(),
+                None => {
+                    sequences.push(Sequence::default());
+                    sequences.last_mut().expect("one was just pushed")
+                }
+            };
+            let MessageOrigin { id, born_ms, .. } = origin;
+            sequence.queue = queue;
+            sequence.copies.push(MessageCopy {
+                message,
+                id,
+                born_ms,
+            });
+            sequence.places.push(Place { index, is_ordered });
+        }
+        sequences.extend(by_queue.into_values());
+        Ok(sequences)
+    }
+
+    /// The message's queue, unless any will do, and whether its order matters.
+    async fn target_of(
+        &mut self,
+        message: &Message,
+        origin: &MessageOrigin,
+    ) -> Result<(Option<MessageQueue>, bool), Error> {
+        let is_exported = origin.queue_id.is_some();
+        if self.fixed_queue.is_some() {
+            return Ok((self.fixed_queue.clone(), is_exported));
+        }
+        if let Some(queue) = self.producer.queue_of_message_group(message).await? {
+            return Ok((Some(queue), true));
+        }
+        let topic = message.topic();
+        if is_exported && !self.queues.contains_key(topic) {
+            let queues = self.producer.queues(topic).await?;
+            self.queues.insert(topic.to_owned(), queues);
+        }
+        let queues = self.queues.get(topic).map_or(&[][..], Vec::as_slice);
+        Ok((origin.target_queue(queues).cloned(), is_exported))
+    }
+
+    async fn default_in_flight(&self, sequences: &[Sequence]) -> usize {
+        let copies = sequences.iter().flat_map(|sequence| &sequence.copies);
+        let largest = copies
+            .map(|copy| &copy.message)
+            .max_by_key(|message| message.body().len());
+        match largest {
+            Some(largest)
+                if sequences.len() > FEW_IN_FLIGHT
+                    && self.producer.takes_bursts(largest.topic()).await =>
+            {
+                (MAX_BYTES_IN_FLIGHT / largest.body().len().max(1))
+                    .clamp(FEW_IN_FLIGHT, MANY_IN_FLIGHT)
+            }
+            _ => FEW_IN_FLIGHT,
+        }
+    }
+
+    /// Returns the outcomes up to the batch whose failure has stopped the queue.
+    async fn send_sequence(&self, sequence: &Sequence) -> Vec<Result<Stored, Error>> {
+        let mut outcomes = Vec::new();
+        while outcomes.len() < sequence.copies.len() && !sequence.is_stopped_by(&outcomes) {
+            let (unsent, start) = (&sequence.copies[outcomes.len()..], Instant::now());
+            let results = self
+                .producer
+                .send_copies(sequence.queue.as_ref(), unsent)
+                .await;
+            let latency = start.elapsed();
+            for (copy, sent) in unsent.iter().zip(results) {
+                let outcome = Stored::of(sent);
+                if outcome.is_ok() {
+                    self.speed
+                        .borrow_mut()
+                        .record(copy.message.body().len(), latency);
+                }
+                outcomes.push(outcome);
+            }
+        }
+        outcomes
     }
 }

@@ -1,19 +1,22 @@
 //! `storeVerify` and `storeDump`, which read a broker's store directly from disk. `storeVerify` checks the commit log,
 //! the journal, the consume queues and the index; each inconsistency is a *finding*. `storeDump` prints the records.
 
+use std::borrow::Cow;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use indicatif::ProgressBar;
+use minimq_common::properties_file::PropertiesFile;
 use minimq_journal::JournalCheck;
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_store::internal::{obstacles_to_start, verify_and_show};
 use minimq_store::verify::{ReaderOptions, StoreReader, VerifyReport};
-use minimq_store::{RecoveryProgress, StoreError};
+use minimq_store::{RecoveryProgress, RecoveryReport, StoreError};
 use serde_json::{Value, json};
 
+use crate::commands::shared::formats::{self, MAX_PLAIN_BODY_BYTES};
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::options::values::integer;
@@ -42,7 +45,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 
 /// Where a store is, and how it is opened.
 #[derive(Args)]
-struct Store {
+pub(super) struct Store {
     /// The store: the broker's storePathRootDir
     dir: String,
     /// The folders of the log, separated by commas, if the broker's storePathCommitLog is set
@@ -80,41 +83,51 @@ fn store_failure(error: StoreError) -> Failure {
     }
 }
 
-fn open(store: &Store) -> Result<StoreReader, Failure> {
-    let path = Path::new(&store.dir);
-    let commit_log_option = store.commit_log.as_deref();
-    let commit_log_folders: Vec<PathBuf> = commit_log_option
-        .into_iter()
-        .flat_map(|list| list.split(','))
-        .map(str::trim)
-        .filter(|folder| !folder.is_empty())
-        .map(PathBuf::from)
-        .collect();
-    let mut folders = std::iter::once(path).chain(commit_log_folders.iter().map(PathBuf::as_path));
-    if let Some(missing) = folders.find(|folder| !folder.is_dir()) {
-        return Err(Failure::NotFound(format!(
-            "no folder {}",
-            missing.display()
-        )));
+impl Store {
+    pub(super) fn open(&self) -> Result<StoreReader, Failure> {
+        let path = Path::new(&self.dir);
+        let commit_log_option = self.commit_log.as_deref();
+        let commit_log_folders: Vec<PathBuf> = commit_log_option
+            .into_iter()
+            .flat_map(|list| list.split(','))
+            .map(str::trim)
+            .filter(|folder| !folder.is_empty())
+            .map(PathBuf::from)
+            .collect();
+        let mut folders =
+            std::iter::once(path).chain(commit_log_folders.iter().map(PathBuf::as_path));
+        if let Some(missing) = folders.find(|folder| !folder.is_dir()) {
+            return Err(Failure::NotFound(format!(
+                "no folder {}",
+                missing.display()
+            )));
+        }
+        if commit_log_folders.is_empty() && !path.join("commitlog").is_dir() {
+            return Err(Failure::NotFound(format!(
+                "{} is not a store: it has no folder commitlog; if the log is elsewhere, give --commit-log",
+                path.display()
+            )));
+        }
+        let options = ReaderOptions {
+            while_running: self.while_running,
+            commit_log_folders,
+            most_findings: MAX_LISTED_FINDINGS,
+            ..ReaderOptions::default()
+        };
+        let reader = StoreReader::open(path, &options).map_err(store_failure)?;
+        match commit_log_option {
+            Some(folders) if reader.log_files().is_empty() => Err(Failure::NotFound(format!(
+                "no file of a log is in {folders}: give --commit-log the value of the broker's storePathCommitLog"
+            ))),
+            _ => Ok(reader),
+        }
     }
-    if commit_log_folders.is_empty() && !path.join("commitlog").is_dir() {
-        return Err(Failure::NotFound(format!(
-            "{} is not a store: it has no folder commitlog; if the log is elsewhere, give --commit-log",
-            path.display()
-        )));
-    }
-    let options = ReaderOptions {
-        while_running: store.while_running,
-        commit_log_folders,
-        most_findings: MAX_LISTED_FINDINGS,
-        ..ReaderOptions::default()
-    };
-    let reader = StoreReader::open(path, &options).map_err(store_failure)?;
-    match commit_log_option {
-        Some(folders) if reader.log_files().is_empty() => Err(Failure::NotFound(format!(
-            "no file of a log is in {folders}: give --commit-log the value of the broker's storePathCommitLog"
-        ))),
-        _ => Ok(reader),
+
+    /// The broker set whose messages the store has. Only a replicated store knows that.
+    pub(super) fn set_name(&self) -> Option<String> {
+        let bytes = std::fs::read(Path::new(&self.dir).join("config/set.properties")).ok()?;
+        let file = PropertiesFile::parse(&bytes).ok()?;
+        file.get("brokerName").map(str::to_owned)
     }
 }
 
@@ -130,7 +143,7 @@ fn update_progress_bar(bar: &ProgressBar, progress: RecoveryProgress) {
 }
 
 fn verify(store: &Store) -> Outcome {
-    let reader = open(store)?;
+    let reader = store.open()?;
     let bar = byte_progress_bar();
     let mut journal = JournalCheck::new(Path::new(&store.dir)).map_err(store_failure)?;
     let report = verify_and_show(
@@ -250,20 +263,20 @@ fn with_summary(out: Report, report: &VerifyReport) -> Report {
     ))
 }
 
+/// The form of `topic consume --each json`, so that `topic produce` reads it. A body that cannot be unpacked stays packed.
 fn record_json(record: &RecordRef<'_>) -> Value {
-    let properties: serde_json::Map<String, Value> = record
-        .properties()
-        .iter()
-        .map(|(name, value)| (name.to_owned(), value.into()))
-        .collect();
-    json!({
-        "commitLogOffset": record.physical_offset(), "size": record.size(), "topic": record.topic(),
-        "queueId": record.queue_id(), "queueOffset": record.queue_offset(), "stored": record.store_timestamp(),
-        "born": record.born_timestamp(), "bornHost": record.born_host().to_string(), "sysFlag": record.sys_flag(),
-        "flag": record.flag(), "reconsumeTimes": record.reconsume_times(), "tags": record.tags(),
-        "keys": record.keys(), "properties": properties, "bodyLength": record.body().len(),
-        "body": String::from_utf8_lossy(record.body()),
-    })
+    let mut json = formats::record_json(record, "", &plain_body(record));
+    if let Some(fields) = json.as_object_mut() {
+        fields.remove("broker");
+    }
+    json["size"] = record.size().into();
+    json["keys"] = record.keys().into();
+    json
+}
+
+fn plain_body<'r>(record: &'r RecordRef<'_>) -> Cow<'r, [u8]> {
+    let unpacked = record.plain_body(MAX_PLAIN_BODY_BYTES);
+    unpacked.unwrap_or(record.body().into())
 }
 
 fn record_line(record: &RecordRef<'_>) -> String {
@@ -277,64 +290,62 @@ fn record_line(record: &RecordRef<'_>) -> String {
         text::time(record.store_timestamp()),
         record.tags().unwrap_or_default(),
         record.keys().unwrap_or_default(),
-        crate::commands::shared::formats::body_text(record.body())
+        formats::body_text(&plain_body(record))
     )
+}
+
+/// Visits each intact record in log order, and shows the progress. Returns `None` if `visit` has stopped the scan.
+pub(super) fn scan(
+    reader: &StoreReader,
+    mut visit: impl FnMut(&RecordRef<'_>) -> Result<ControlFlow<()>, Failure>,
+) -> Result<Option<RecoveryReport>, Failure> {
+    let bar = byte_progress_bar();
+    let mut failure = None;
+    let report = reader.for_each_record(
+        |record| {
+            visit(record).unwrap_or_else(|why| {
+                failure = Some(why);
+                ControlFlow::Break(())
+            })
+        },
+        &mut |progress| update_progress_bar(&bar, progress),
+    );
+    bar.finish_and_clear();
+    failure.map_or(report.map_err(store_failure), Err)
+}
+
+/// Describes the parts of the log that a scan could not read, from the offset `from` on.
+pub(super) fn damage_in(report: &RecoveryReport, from: i64) -> Vec<String> {
+    let damaged = report.damaged.iter().filter(|range| range.to.get() > from);
+    let damaged = damaged.map(|range| {
+        let (from, to) = (range.from.get(), range.to.get());
+        format!("damaged from {from} to {to}: {}", range.reason)
+    });
+    let torn = (report.cut.iter()).map(|cut| format!("torn at {}: {}", cut.at.get(), cut.reason));
+    damaged.chain(torn).collect()
 }
 
 fn dump(cx: &Context, args: &StoreDumpArgs) -> Outcome {
     let topic = args.topic.as_deref();
-    let queue_id = args.queue_id;
     let from = args.from.unwrap_or(i64::MIN);
-    let max_records = args.max.unwrap_or(u64::MAX);
-    let reader = open(&args.store)?;
-    let bar = byte_progress_bar();
-    let (mut printed, mut print_failure) = (0, None);
-    let report = reader
-        .for_each_record(
-            |record| {
-                if printed >= max_records {
-                    return ControlFlow::Break(());
-                }
-                let is_selected = record.physical_offset() >= from
-                    && topic.is_none_or(|topic| record.topic() == topic)
-                    && queue_id.is_none_or(|id| record.queue_id() == id);
-                if !is_selected {
-                    return ControlFlow::Continue(());
-                }
-                printed += 1;
-                let line = match cx.form {
-                    OutputFormat::Json => record_json(record).to_string(),
-                    OutputFormat::Text => record_line(record),
-                };
-                match print_line(&line) {
-                    Ok(()) => ControlFlow::Continue(()),
-                    Err(failure) => {
-                        print_failure = Some(failure);
-                        ControlFlow::Break(())
-                    }
-                }
-            },
-            &mut |progress| update_progress_bar(&bar, progress),
-        )
-        .map_err(store_failure)?;
-    bar.finish_and_clear();
-    if let Some(failure) = print_failure {
-        return Err(failure);
-    }
-    let mut out = Report::already_printed();
+    let mut printed = 0;
+    let report = scan(&args.store.open()?, |record| {
+        if args.max.is_some_and(|max| printed >= max) {
+            return Ok(ControlFlow::Break(()));
+        }
+        let is_selected = record.physical_offset() >= from
+            && topic.is_none_or(|topic| record.topic() == topic)
+            && args.queue_id.is_none_or(|id| record.queue_id() == id);
+        if is_selected {
+            printed += 1;
+            print_line(&match cx.form {
+                OutputFormat::Json => record_json(record).to_string(),
+                OutputFormat::Text => record_line(record),
+            })?;
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
     // There is no report if `--max` has stopped the scan.
-    if let Some(report) = report {
-        for range in &report.damaged {
-            out = out.with_failure(format!(
-                "damaged from {} to {}: {}",
-                range.from.get(),
-                range.to.get(),
-                range.reason
-            ));
-        }
-        if let Some(cut) = &report.cut {
-            out = out.with_failure(format!("torn at {}: {}", cut.at.get(), cut.reason));
-        }
-    }
-    Ok(out)
+    let damage = report.iter().flat_map(|report| damage_in(report, from));
+    Ok(Report::already_printed().with_failures(damage))
 }

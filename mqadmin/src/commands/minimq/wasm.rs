@@ -60,7 +60,7 @@ mod engine {
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
-    use minimq_filter_engine::internal::{Observer, instantiate, observed_deployment, run};
+    use minimq_filter_engine::internal::{Observer, observed_deployment};
     use minimq_filter_engine::{
         CompileError, Deployment, Engine, EngineConfig, Filter, FilterContext, Instance,
     };
@@ -135,11 +135,16 @@ mod engine {
             // An instance is spent once it has failed or uses too much memory.
             let instance = match self.instance.take().filter(|instance| !instance.is_spent()) {
                 Some(instance) => instance,
-                None => instantiate(&self.filter, self.context.clone(), self.deployment.clone())
+                None => self
+                    .filter
+                    .instantiate_in(self.context.clone(), self.deployment.clone())
                     .map_err(|error| format!("the filter does not start: {error}"))?,
             };
             let instance = self.instance.insert(instance);
-            run(&mut instance.batch(), message).map_err(|failure| failure.to_string())
+            instance
+                .batch()
+                .run_with_retry(message)
+                .map_err(|failure| failure.to_string())
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The verbs of `mqadmin group`.
 
 use clap::Args;
-use minimq_protocol::body::{ConsumeStats, attribute_changes};
+use minimq_protocol::body::{ConsumeStats, SubscriptionGroupConfig, attribute_changes};
 use serde_json::json;
 
 use super::differences::with_value_diff;
@@ -15,7 +15,7 @@ use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::dialect;
 use crate::failure::{Failure, FailureKind};
-use crate::operations::groups::{GroupUpdate, parse_retry_policy};
+use crate::operations::groups::{GroupUpdate, parse_retries, parse_retry_policy};
 use crate::operations::offsets::{NewOffsets, Reset};
 use crate::options::times::Moment;
 use crate::options::values::{boolean, integer, within};
@@ -23,6 +23,7 @@ use crate::output::columns::{Column, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::by_set::{BrokerSetSettings, Kind};
+use crate::queries::effects::SeekEffect;
 use crate::queries::filter_deploy::attachments_of;
 use crate::queries::lag::{self, GroupLag, Lag, Scope};
 use crate::queries::progress::group_stats;
@@ -96,8 +97,9 @@ struct DescribeArgs {
 struct GroupArgs {
     /// The consumer group
     name: String,
-    /// Retries before a message becomes a dead letter; a new group has 16
-    #[arg(long, value_parser = integer::<i32>)]
+    /// Retries before a message becomes a dead letter, or unlimited. A new group has 16, the one number that does not
+    /// limit messages that are received in order
+    #[arg(long, value_parser = parse_retries)]
     retries: Option<i32>,
     /// KEY=VALUE, such as consumeEnable=false, consumeMessageOrderly=true or consume.rate=2000; may be repeated
     #[arg(long)]
@@ -205,7 +207,7 @@ async fn write_changes(
         consume_from_min_enable: changes.take_field("consumeFromMinEnable", boolean)?,
         consume_broadcast_enable: changes.take_field("consumeBroadcastEnable", boolean)?,
         retry_queue_nums: changes.take_field("retryQueueNums", integer)?,
-        retry_max_times: changes.take_field("retryMaxTimes", integer)?,
+        retry_max_times: changes.take_field("retryMaxTimes", parse_retries)?,
         broker_id: changes.take_field("brokerId", integer)?,
         which_broker_when_consume_slowly: changes
             .take_field("whichBrokerWhenConsumeSlowly", integer)?,
@@ -220,9 +222,16 @@ async fn write_changes(
             .transpose()?,
         patch: true,
     };
+    let sets_default = update.retry_max_times == Some(SubscriptionGroupConfig::DEFAULT_RETRIES);
+    let warning = sets_default.then(|| {
+        "16 retries are the default, under which a message that is received in order is retried without limit: to \
+         limit that too, give another number"
+            .to_owned()
+    });
     let done = update.run(cx, target).await?;
     Ok(
         settings::result_report(Kind::Group, name, result_verb, &done.brokers)
+            .with_warnings(warning)
             .with_failures(done.failures),
     )
 }
@@ -325,7 +334,7 @@ fn report_or_fallback(outcome: Outcome, if_not_found: Report) -> Report {
 }
 
 async fn members_section(cx: &Context, group: &str) -> Outcome {
-    let members = cx.admin.full_consumer_connections(group, None).await?;
+    let members = cx.admin.consumer_connections(group, None).await?;
     Ok(Report::default().columns(
         &Vec::from_iter(&members.connection_set),
         &[
@@ -350,14 +359,33 @@ async fn seek(cx: &Context, args: &SeekArgs) -> Outcome {
     };
     create_if_missing(cx, &args.group, &topic, &target).await?;
     let reset = Reset::to(args.to.ms, &args.group, &topic);
+    if cx.dry_run {
+        let effect = seek_effect(cx, args, &topic, &target).await.ok();
+        let report = offsets::report(None, reset.run(cx, &target).await?);
+        return Ok(report.with_effect(effect.map(|effect| effect.sentences())));
+    }
     // Only a terminal gets the summary line, which needs the offsets from before the seek.
-    if !cx.is_on_terminal() || cx.dry_run {
+    if !cx.is_on_terminal() {
         return Ok(offsets::report(None, reset.run(cx, &target).await?));
     }
     let before = group_stats(cx, &args.group, Some(&topic)).await;
     let done = reset.run(cx, &target).await?;
     let line = seek_summary(args, &topic, &done.queues, &before.unwrap_or_default());
     Ok(offsets::report(Some(line), done))
+}
+
+async fn seek_effect(
+    cx: &Context,
+    args: &SeekArgs,
+    topic: &str,
+    target: &Target,
+) -> Result<SeekEffect, Failure> {
+    let mut stats = ConsumeStats::default();
+    for addr in target.brokers_with_topic(cx, topic).await? {
+        let at_broker = cx.admin.consume_stats_at(&addr, &args.group, Some(topic));
+        stats.offset_table.extend(at_broker.await?.offset_table);
+    }
+    SeekEffect::of(cx, &stats, args.to.ms).await
 }
 
 /// Creates a group that has not run yet, so that its first offsets in `topic` can be set.

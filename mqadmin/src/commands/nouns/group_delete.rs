@@ -15,6 +15,7 @@ use crate::options::times;
 use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::by_set::Kind;
+use crate::queries::effects::failures_of_groups;
 use crate::queries::lag;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
@@ -77,7 +78,21 @@ async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
             "{} deleted.",
             text::count_as(deleted.len(), "group is", "groups are")
         ))
+        .with_effect(effect(cx, &target, &groups).await?)
         .found_nothing(groups.is_empty()))
+}
+
+/// Only a dry run has an effect to tell, and it changes nothing before this count.
+async fn effect(
+    cx: &Context,
+    target: &Target,
+    groups: &[String],
+) -> Result<Option<String>, Failure> {
+    if !cx.dry_run {
+        return Ok(None);
+    }
+    let failures = failures_of_groups(cx, &target.masters(cx).await?, groups).await;
+    Ok(Some(format!("The deletion removes {failures}")))
 }
 
 /// Fails unless all masters answer, because a group may be active at any of them.
@@ -116,6 +131,7 @@ async fn delete_one(cx: &Context, target: &Target, group: &str, with_offsets: bo
     Ok(
         settings::result_report(Kind::Group, group, result_verb, &done.brokers)
             .found_nothing(done.warning.is_some() && !with_offsets)
+            .with_effect(effect(cx, target, &[group.to_owned()]).await?)
             .with_warnings(done.warning)
             .with_failures(done.failures),
     )

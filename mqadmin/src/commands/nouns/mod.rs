@@ -23,6 +23,7 @@ mod settings;
 mod standby;
 mod timer;
 mod topic;
+mod transaction;
 mod user;
 
 use clap::{Arg, Args};
@@ -37,6 +38,7 @@ pub(crate) const NOUNS: &[Noun] = &[
     group::NOUN,
     dlq::NOUN,
     timer::NOUN,
+    transaction::NOUN,
     filter::NOUN,
     user::NOUN,
     quota::NOUN,

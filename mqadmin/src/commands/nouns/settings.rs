@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::str::FromStr;
-use std::time::Duration;
 
+use minimq_protocol::internal::attributes::Owner;
 use serde_json::{Value, json};
 
 use crate::connection::context::Context;
@@ -13,7 +13,7 @@ use crate::connection::target::Target;
 use crate::dialect;
 use crate::failure::Failure;
 use crate::operations::catalog::topics::PlacedTopic;
-use crate::options::times::{duration, whole_hours};
+use crate::options::units::without_unit;
 use crate::options::values::{WrongValue, choice};
 use crate::output::columns::{formatted_cell, plain_cell};
 use crate::output::report::{Colour, Report};
@@ -21,18 +21,6 @@ use crate::queries::by_set::{BrokerSetSettings, Kind};
 use crate::queries::settings::{Settings, of_topic, value_text};
 
 pub(super) const RESERVE_TIME: &str = "reserve.time";
-
-/// Suffixes of the keys whose values are durations, each with the unit that brokers expect.
-const TIME_UNITS: &[(&str, Duration)] = &[
-    ("Millis", Duration::from_millis(1)),
-    // RocketMQ spells some keys this way.
-    ("Mills", Duration::from_millis(1)),
-    ("Ms", Duration::from_millis(1)),
-    ("dedup.window", Duration::from_secs(1)),
-    ("consumeTimeoutMinute", Duration::from_secs(60)),
-    ("fileReservedTime", Duration::from_secs(3600)),
-    ("deadLetterReserveTime", Duration::from_secs(3600)),
-];
 
 #[derive(Clone)]
 pub(super) struct Setting {
@@ -49,23 +37,17 @@ impl FromStr for Setting {
         if key.is_empty() || value.is_empty() {
             return Err(WrongValue::new(text, "KEY=VALUE"));
         }
-        let value = as_number(&key, &value).unwrap_or(value);
+        let value = as_number(&key, &value);
         Ok(Self { key, value })
     }
 }
 
 /// Converts a permission such as `read-only`, or a duration such as `2m`, to the number that brokers expect.
-fn as_number(key: &str, value: &str) -> Option<String> {
-    if key == "perm" {
-        return Some(choice(value, dialect::PERMISSIONS).ok()?.to_string());
+fn as_number(key: &str, value: &str) -> String {
+    match choice(value, dialect::PERMISSIONS) {
+        Ok(perm) if key == "perm" => perm.to_string(),
+        _ => without_unit(key, value),
     }
-    let (_, unit) = TIME_UNITS
-        .iter()
-        .find(|(ending, _)| key.ends_with(ending))?;
-    let (length, unit) = (duration(value).ok()?.as_nanos(), unit.as_nanos());
-    length
-        .is_multiple_of(unit)
-        .then(|| (length / unit).to_string())
 }
 
 /// The new value of each key. `None` removes an attribute.
@@ -87,7 +69,7 @@ impl Changes {
     /// If an option such as `--retries` was given, adds its value as if it had been written as `--set key=value`.
     pub(super) fn with(mut self, key: &str, value: Option<impl ToString>) -> Result<Self, Failure> {
         if let Some(value) = value {
-            self.insert(key, Some(value.to_string()))?;
+            self.insert(key, Some(as_number(key, &value.to_string())))?;
         }
         Ok(self)
     }
@@ -146,13 +128,19 @@ impl Changes {
         target: &Target,
     ) -> Result<&'static str, Failure> {
         let sets = current_settings(cx, kind, name, target).await?;
+        // A catalog gives a topic the same attributes at all sets, also at those outside the target.
+        let placed = match target.broker {
+            Some(_) => topic_in_catalog(cx, kind, name, target).await?,
+            None => None,
+        };
+        let any_copy = placed.and_then(|topic| topic.configs_by_set.values().next().map(of_topic));
         for (key, requested) in &self.0 {
-            let requested = requested.as_ref().map(|value| canonical(key, value));
-            if sets
-                .iter()
-                .flatten()
-                .any(|values| values.get(key) != requested.as_ref())
-            {
+            let Some(requested) = requested else { continue };
+            let is_attribute = Owner::Topic.check(key, requested).is_ok();
+            let shared = any_copy.as_ref().filter(|_| is_attribute);
+            let requested = canonical(requested);
+            let mut existing = sets.iter().flatten().chain(shared);
+            if existing.any(|values| values.get(key) != Some(&requested)) {
                 let noun = kind.noun();
                 return Err(Failure::Refused(format!(
                     "{noun} {name} already exists with another {key}: `mqadmin {noun} alter {name}` changes it"
@@ -239,10 +227,8 @@ pub(super) async fn read_existing(
 }
 
 /// Normalizes a value, so that different spellings of it compare equal.
-fn canonical(key: &str, value: &str) -> Value {
-    let hours = whole_hours(value).filter(|_| key == RESERVE_TIME);
-    let text = hours.map_or_else(|| value.to_owned(), |hours| hours.to_string());
-    serde_json::from_str(&text).unwrap_or_else(|_| text.into())
+fn canonical(value: &str) -> Value {
+    serde_json::from_str(value).unwrap_or_else(|_| value.into())
 }
 
 pub(super) fn result_report(

@@ -2,6 +2,7 @@
 
 use super::{Noun, Verb};
 use crate::commands::minimq::backup::standby::{describe, drill, follow, forget, promote};
+use crate::commands::minimq::resend::resend;
 use crate::syntax::command::{CommandSpec, Mode, Run};
 
 pub(super) const NOUN: Noun = Noun {
@@ -35,6 +36,13 @@ pub(super) const NOUN: Noun = Noun {
             example: "standby promote minimq-data/broker-a",
             confirmation: Some("closes the first site for all applications"),
             run: &Run::of(promote),
+        }),
+        Verb::Command(CommandSpec {
+            name: "standby resend",
+            about: "Send the messages that only a store of the lost site has to this site",
+            example: "standby resend old/broker-a --from 1048576",
+            confirmation: Some("sends the messages, and each run sends them again"),
+            run: &Run::of(resend),
         }),
         Verb::Command(CommandSpec {
             name: "standby forget",

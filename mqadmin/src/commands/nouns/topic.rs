@@ -23,6 +23,7 @@ use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::by_set::{BrokerSetSettings, Kind};
+use crate::queries::effects::contents_of_topic;
 use crate::queries::lag::{self, GroupLag, Scope};
 use crate::queries::ranking::{SIZE_NOTE, TopicTotal};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
@@ -214,6 +215,14 @@ async fn apply_changes(
 
 async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
     let cluster = cluster_or_only(cx, args.cluster.as_deref()).await?;
+    let effect = match cx.dry_run {
+        true => {
+            let masters = Target::of_cluster(Some(&cluster)).masters(cx).await?;
+            let contents = contents_of_topic(cx, &masters, &args.topic).await.ok();
+            contents.map(|contents| format!("The deletion removes {contents}"))
+        }
+        false => None,
+    };
     let done = delete_topic(cx, &args.topic, &cluster).await?;
     // The only warning of a deletion is that the topic was not found.
     let was_not_found = done.warning.is_some();
@@ -225,6 +234,7 @@ async fn delete(cx: &Context, args: &DeleteArgs) -> Outcome {
     Ok(
         settings::result_report(Kind::Topic, &args.topic, result_text, &done.brokers)
             .found_nothing(was_not_found)
+            .with_effect(effect.filter(|_| !was_not_found))
             .with_warnings(done.warning)
             .with_failures(done.failures),
     )

@@ -153,9 +153,10 @@ pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
     let slave_or_set = &*resolve_slave_or_set(cx, args).await?;
     let users_before = UsersOfSet::read(cx, slave_or_set).await;
     // Name servers that hold no elections have no leader. That is an error only with `--controllerAddress`.
-    let leader = match leader(cx, args.controllers.as_deref()).await {
+    let (leader, why_no_leader) = match leader(cx, args.controllers.as_deref()).await {
+        Ok(leader) => (Some(leader), None),
         Err(failure) if args.controllers.is_some() => return Err(failure),
-        answer => answer.ok(),
+        Err(failure) => (None, Some(failure)),
     };
     // The leader elects the master of any set that it knows. It also chooses the slave if the user has named none.
     if let Some(leader) = leader {
@@ -192,7 +193,19 @@ pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
         true => slave_or_set.to_owned(),
         false => most_up_to_date_slave(cx, slave_or_set).await?,
     };
-    let elected = cx.admin.elect_master(&addr, args.force).await?;
+    let elected = match (
+        cx.admin.elect_master(&addr, args.force).await,
+        why_no_leader,
+    ) {
+        // The slave would only advise this very command.
+        (Err(_), Some(failure)) if uses_elections(cx, &addr).await => {
+            return Err(Failure::Refused(format!(
+                "no election is possible: {}. `mqadmin cluster health` says how to get a majority back",
+                failure.describe()
+            )));
+        }
+        (answer, _) => answer?,
+    };
     let old_master_line = match &elected.old_master {
         None => None,
         Some(old) if elected.handed_over => Some(format!(
@@ -206,6 +219,14 @@ pub(crate) async fn elect(cx: &Context, args: &ElectMasterArgs) -> Outcome {
     Ok(report(&addr, &elected)
         .lines(old_master_line)
         .with_warnings(users_before.warning(&addr)))
+}
+
+async fn uses_elections(cx: &Context, broker: &str) -> bool {
+    let keys = crate::queries::brokers::config(cx, broker).await;
+    keys.is_ok_and(|keys| {
+        keys.get("enableControllerMode")
+            .is_some_and(|value| value == "true")
+    })
 }
 
 fn report(addr: &str, elected: &ElectedMaster) -> Report {
@@ -257,13 +278,12 @@ async fn wait_for_new_master(
                 .iter()
                 .any(|replica| Some(replica.broker_id) == id && replica.alive)
         };
-        let elected = ElectedMaster {
-            broker_role: config.get("brokerRole").unwrap_or_default().to_owned(),
-            log_end: number(&runtime_stats, "commitLogMaxOffset"),
-            old_master: before.master_address.clone(),
-            // Assume an orderly handover if the old master was alive and in sync, and the election was not forced.
-            handed_over: was_alive(before.master_broker_id) && !by_force,
-        };
+        let mut elected = ElectedMaster::default();
+        elected.broker_role = config.get("brokerRole").unwrap_or_default().to_owned();
+        elected.log_end = number(&runtime_stats, "commitLogMaxOffset");
+        elected.old_master = before.master_address.clone();
+        // Assume an orderly handover if the old master was alive and in sync, and the election was not forced.
+        elected.handed_over = was_alive(before.master_broker_id) && !by_force;
         return Ok((addr, elected));
     }
     Err(Failure::Refused(format!(

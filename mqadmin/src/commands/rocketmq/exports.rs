@@ -3,12 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use clap::Args;
 use minimq_client::Error;
 use minimq_common::acl::internal::is_retry_or_dlq_topic;
-use minimq_protocol::body::{FullGroup, FullTopic};
+use minimq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::{name, version};
 use serde_json::{Map, Value, json};
@@ -136,16 +135,19 @@ async fn topics_at(
     cx: &Context,
     addr: &str,
     with_retry_and_dlq: bool,
-) -> Result<BTreeMap<String, FullTopic>, Error> {
+) -> Result<BTreeMap<String, TopicConfig>, Error> {
     let system = cx.admin.system_topics_of_broker(addr).await?;
     let system: BTreeSet<String> = system.into_iter().collect();
-    let mut topics = cx.admin.full_topics(addr).await?.topic_config_table;
+    let mut topics = cx.admin.topic_configs(addr).await?.topic_config_table;
     topics.retain(|topic, _| is_exported(topic, &system, with_retry_and_dlq));
     Ok(topics)
 }
 
-async fn groups_at(cx: &Context, addr: &str) -> Result<BTreeMap<String, FullGroup>, Error> {
-    let mut groups = cx.admin.full_groups(addr).await?.subscription_group_table;
+async fn groups_at(
+    cx: &Context,
+    addr: &str,
+) -> Result<BTreeMap<String, SubscriptionGroupConfig>, Error> {
+    let mut groups = cx.admin.groups(addr).await?.subscription_group_table;
     groups.retain(|group, _| !name::is_system_group(group));
     Ok(groups)
 }
@@ -167,15 +169,14 @@ async fn export_metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
         })
         .await?;
     // Add up the queue counts, and take the other settings from the first master.
-    let mut topics: BTreeMap<String, FullTopic> = BTreeMap::new();
-    let mut groups: BTreeMap<String, FullGroup> = BTreeMap::new();
+    let mut topics: BTreeMap<String, TopicConfig> = BTreeMap::new();
+    let mut groups: BTreeMap<String, SubscriptionGroupConfig> = BTreeMap::new();
     for (_, (topics_of_broker, groups_of_broker)) in answers {
         for (name, topic) in topics_of_broker {
             match topics.get_mut(&name) {
                 // A priority topic has one queue per priority at every broker, so its counts are not added up.
                 Some(first) if has_priorities(first) => {}
                 Some(sum) => {
-                    let sum = Arc::make_mut(&mut sum.base);
                     sum.read_queue_nums += topic.read_queue_nums;
                     sum.write_queue_nums += topic.write_queue_nums;
                 }
@@ -186,9 +187,7 @@ async fn export_metadata(cx: &Context, args: &ExportMetadataArgs) -> Outcome {
         }
         for (name, group) in groups_of_broker {
             match groups.get_mut(&name) {
-                Some(sum) => {
-                    Arc::make_mut(&mut sum.base).retry_queue_nums += group.retry_queue_nums
-                }
+                Some(sum) => sum.retry_queue_nums += group.retry_queue_nums,
                 None => {
                     groups.insert(name, group);
                 }

@@ -3,7 +3,7 @@
 
 use clap::ArgAction::Set;
 use clap::Args;
-use minimq_protocol::body::FullGroup;
+use minimq_protocol::body::SubscriptionGroupConfig;
 
 use serde_json::json;
 
@@ -70,17 +70,18 @@ struct GetConsumerConfigArgs {
     group: String,
 }
 
-/// Formats a group's settings as RocketMQ's `mqadmin` prints them, followed by any further settings (`extras`).
-fn describe(group: &FullGroup) -> String {
-    let extras = json_of(&group.extras);
-    let extras = extras.as_object().into_iter().flatten();
-    let extras: String = extras
+/// Formats a group's settings as RocketMQ's `mqadmin` prints them, followed by those that RocketMQ 5 adds.
+fn describe(group: &SubscriptionGroupConfig) -> String {
+    let (all, of_rocketmq_4) = (json_of(group), json_of(&SubscriptionGroupConfig::default()));
+    let all = all.as_object().into_iter().flatten();
+    let added: String = all
+        .filter(|(key, _)| of_rocketmq_4.get(key.as_str()).is_none())
         .map(|(key, value)| format!(", {key}={value}"))
         .collect();
     format!(
         "SubscriptionGroupConfig [groupName={}, consumeEnable={}, consumeFromMinEnable={}, consumeBroadcastEnable={}, \
          retryQueueNums={}, retryMaxTimes={}, brokerId={}, whichBrokerWhenConsumeSlowly={}, \
-         notifyConsumerIdsChangedEnable={}{extras}]",
+         notifyConsumerIdsChangedEnable={}{added}]",
         group.group_name,
         group.consume_enable,
         group.consume_from_min_enable,
@@ -138,7 +139,9 @@ async fn show_config(cx: &Context, args: &GetConsumerConfigArgs) -> Outcome {
     let any_cluster = None;
     let masters = cx.masters(any_cluster).await?;
     let (answers, failures) = cx
-        .fan_out_to_brokers(&masters, |master| cx.admin.full_group(&master.addr, group))
+        .fan_out_to_brokers(&masters, |master| {
+            cx.admin.group_config(&master.addr, group)
+        })
         .await;
     let (mut json, mut report) = (Vec::new(), Report::default().with_failures(failures));
     for (master, settings) in answers {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use minimq_client::Error;
-use minimq_protocol::body::{Connection, ConsumerRunningInfo, FullConsumerConnection};
+use minimq_protocol::body::{Connection, ConsumerConnection, ConsumerRunningInfo};
 use minimq_protocol::name;
 use serde_json::json;
 
@@ -101,7 +101,7 @@ async fn connections_of(
     cx: &Context,
     broker: Option<&str>,
     group: &str,
-) -> Result<FullConsumerConnection, Failure> {
+) -> Result<ConsumerConnection, Failure> {
     // The group's brokers are those of its retry topic, so an unreached set of that topic may hide members.
     if broker.is_none() {
         cx.record_unreached_sets_of_topic(&name::retry_topic(group))
@@ -114,8 +114,7 @@ async fn connections(cx: &Context, args: &ConsumerConnectionArgs) -> Outcome {
     let found = connections_of(cx, args.broker.as_deref(), &args.group).await?;
     let members = found.connection_set.iter();
     let members: Vec<_> = members
-        // `extras.of` returns the client's version.
-        .map(|connection| (connection, found.extras.of(connection)))
+        .map(|connection| (connection, found.client_versions.of(connection)))
         .collect();
     let or_empty = |value: Option<String>| value.unwrap_or_default();
     Ok(Report::new(json_of(&found))
@@ -160,7 +159,7 @@ async fn connections(cx: &Context, args: &ConsumerConnectionArgs) -> Outcome {
 
 async fn producer_connections(cx: &Context, args: &ProducerConnectionArgs) -> Outcome {
     let (group, topic) = (&args.group, &args.topic);
-    let found = cx.admin.full_producer_connections(group, topic).await?;
+    let found = cx.admin.producer_connections(group, topic).await?;
     let lines = found
         .connection_set
         .iter()
@@ -172,7 +171,7 @@ async fn producer_connections(cx: &Context, args: &ProducerConnectionArgs) -> Ou
                 connection.client_id,
                 connection.client_addr,
                 language(connection),
-                found.extras.of(connection)
+                found.client_versions.of(connection)
             )
         });
     Ok(Report::new(json_of(&found)).lines(lines))

@@ -20,7 +20,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::print_messages::refuse_light_queues;
-use super::send_message::{receipt_json, status_name};
+use super::send_message::receipt_json;
 use crate::commands::minimq::message_files::is_reserved;
 use crate::commands::shared::formats::{Charset, describe, message_json, parse_json_or_null};
 use crate::connection::context::Context;
@@ -28,6 +28,7 @@ use crate::connection::target::Target;
 use crate::failure::Failure;
 use crate::failure::cause::Cause;
 use crate::operations::dead_letters;
+use crate::operations::sending::Stored;
 use crate::options::period::{Period, TimeRange};
 use crate::options::values::{List, WrongValue, choice, integer, within};
 use crate::output::columns::plain_cell;
@@ -215,7 +216,7 @@ fn state_name(state: TrackState, failed_delivery: Option<FailureOutcome>) -> &'s
         TrackState::Pull => "PULL",
         TrackState::NotConsumedYet => "NOT_CONSUME_YET",
         TrackState::NotOnline => "NOT_ONLINE",
-        TrackState::Unknown => "UNKNOWN",
+        _ => "UNKNOWN",
     }
 }
 
@@ -387,18 +388,19 @@ async fn send_again(cx: &Context, message: &Delivery) -> Outcome {
         }
     }
     let producer = cx.client.producer("ReSendMsgById").build().await?;
-    let receipt = producer.send(copy).await?;
+    let stored = Stored::of(producer.send(copy).await)?;
+    let receipt = &stored.receipt;
     producer.shutdown().await;
     let line = format!(
         "prepare resend msg. originalMsgId={id} SendResult [sendStatus={}, msgId={}, offsetMsgId={}, messageQueue={}, \
          queueOffset={}]",
-        status_name(receipt.status),
+        stored.status_name(),
         receipt.id,
         receipt.offset_id,
         receipt.queue,
         receipt.queue_offset
     );
-    Ok(Report::new(json!({ "original": id, "sent": receipt_json(&receipt) })).line(line))
+    Ok(Report::new(json!({ "original": id, "sent": receipt_json(&stored) })).line(line))
 }
 
 /// Looks `id` up as an offset id, and then as a producer's id. Of several messages with that producer's id, returns the

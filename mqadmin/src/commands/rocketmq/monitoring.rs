@@ -13,6 +13,7 @@ use crate::options::values::{rounds, within};
 use crate::output::report::{Colour, Report, warn};
 use crate::output::text;
 use crate::queries::answers::may_be_unsupported;
+use crate::queries::diagnosis::is_lasting;
 use crate::queries::progress::{GroupProgress, all_groups};
 use crate::syntax::command::{CommandSpec, Mode, Outcome, Run};
 
@@ -103,7 +104,8 @@ async fn run_round(cx: &Context, lag_threshold: i64) -> Result<bool, Failure> {
                 continue;
             }
         };
-        for (group, members) in answer.groups {
+        let groups = answer.groups.into_iter();
+        for (group, members) in groups.filter(|(_, members)| is_lasting(members)) {
             let ids: Vec<String> = members.into_iter().map(|member| member.client_id).collect();
             let text = format!(
                 "members of group {group} subscribe otherwise than it: {}",

@@ -216,7 +216,7 @@ fn offline_report(report: Report, mut resets: Vec<QueueReset>) -> Report {
                 plain_cell(reset.broker_offset)
             }),
             ("#consumerOffset", "consumerOffset", |reset| {
-                plain_cell(reset.consumer_offset)
+                plain_cell(reset.consumer_offset.unwrap_or(-1))
             }),
             ("#timestampOffset", "timestampOffset", |reset| {
                 plain_cell(reset.timestamp_offset)

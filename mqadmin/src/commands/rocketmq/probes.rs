@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use clap::ArgAction::Set;
 use clap::Args;
-use minimq_client::{Error, Message, MessageQueue, Producer, SendReceipt};
+use minimq_client::{Error, Message, MessageQueue, Producer};
 use serde_json::json;
 
-use super::send_message::status_name;
 use crate::commands::shared::repeat::repeat;
 use crate::connection::context::Context;
 use crate::failure::Failure;
+use crate::operations::sending::Stored;
 use crate::options::values::{refuse_without, rounds, seconds, within};
 use crate::output::columns::{formatted_cell, plain_cell};
 use crate::output::report::Report;
@@ -101,10 +101,10 @@ async fn probe(
     producer: &Producer,
     queue: &MessageQueue,
     size: usize,
-) -> (Result<SendReceipt, Error>, f64) {
+) -> (Result<Stored, Error>, f64) {
     let start = Instant::now();
     let message = Message::new(&queue.topic, vec![b'a'; size]);
-    let sent = producer.send_to(queue, message).await;
+    let sent = Stored::of(producer.send_to(queue, message).await);
     let micros = (start.elapsed().as_secs_f64() * 1_000_000.0).round();
     (sent, micros / 1000.0)
 }
@@ -160,10 +160,11 @@ async fn measure_broker(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
     for _ in 0..args.count {
         let (sent, rt) = probe(&producer, queue, size).await;
         match sent {
-            Ok(receipt) => {
+            Ok(stored) => {
+                let receipt = &stored.receipt;
                 json.push(json!({
                     "rtMs": rt,
-                    "status": status_name(receipt.status),
+                    "status": stored.status_name(),
                     "id": receipt.id,
                     "offsetId": receipt.offset_id,
                     "queueId": receipt.queue.queue_id,
@@ -171,7 +172,7 @@ async fn measure_broker(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
                 }));
                 report = report.line(format!(
                     "rt={rt:.0}ms, SendResult={}",
-                    format_send_result(&receipt)
+                    format_send_result(&stored)
                 ));
             }
             Err(error) => report = report.with_failure(error.to_string()),
@@ -181,10 +182,11 @@ async fn measure_broker(cx: &Context, args: &SendMsgStatusArgs) -> Outcome {
     Ok(report.with_json(json.into()))
 }
 
-fn format_send_result(receipt: &SendReceipt) -> String {
+fn format_send_result(stored: &Stored) -> String {
+    let receipt = &stored.receipt;
     format!(
         "SendResult [sendStatus={}, msgId={}, offsetMsgId={}, messageQueue={}, queueOffset={}]",
-        status_name(receipt.status),
+        stored.status_name(),
         receipt.id,
         receipt.offset_id,
         receipt.queue,

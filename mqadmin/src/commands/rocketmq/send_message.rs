@@ -2,11 +2,10 @@
 
 use clap::ArgAction::Set;
 use clap::Args;
-use minimq_client::{SendReceipt, SendStatus};
 use serde_json::{Value, json};
 
 use crate::connection::context::Context;
-use crate::operations::sending::{Sent, TextMessage, chosen_queue};
+use crate::operations::sending::{Sent, Stored, TextMessage, chosen_queue};
 use crate::options::values::{FreeText, OrEmpty, integer};
 use crate::output::columns::plain_cell;
 use crate::output::report::Report;
@@ -46,19 +45,10 @@ struct SendMessageArgs {
     msg_trace_enable: bool,
 }
 
-/// RocketMQ's name for this status.
-pub(crate) fn status_name(status: SendStatus) -> &'static str {
-    match status {
-        SendStatus::Stored => "SEND_OK",
-        SendStatus::FlushTimeout => "FLUSH_DISK_TIMEOUT",
-        SendStatus::SlaveTimeout => "FLUSH_SLAVE_TIMEOUT",
-        SendStatus::NoSlave => "SLAVE_NOT_AVAILABLE",
-    }
-}
-
-pub(crate) fn receipt_json(receipt: &SendReceipt) -> Value {
+pub(crate) fn receipt_json(stored: &Stored) -> Value {
+    let receipt = &stored.receipt;
     json!({
-        "broker": receipt.queue.broker_name, "queueId": receipt.queue.queue_id, "status": status_name(receipt.status),
+        "broker": receipt.queue.broker_name, "queueId": receipt.queue.queue_id, "status": stored.status_name(),
         "id": receipt.id, "offsetId": receipt.offset_id, "queueOffset": receipt.queue_offset,
     })
 }
@@ -73,7 +63,7 @@ async fn send(cx: &Context, args: &SendMessageArgs) -> Outcome {
         is_traced: args.msg_trace_enable,
     };
     let Some(Sent {
-        receipt,
+        stored,
         trace_error,
     }) = message.send(cx).await?
     else {
@@ -84,13 +74,15 @@ async fn send(cx: &Context, args: &SendMessageArgs) -> Outcome {
             message.topic
         )));
     };
-    let report = Report::new(receipt_json(&receipt)).text_columns(
-        [&receipt],
+    let report = Report::new(receipt_json(&stored)).text_columns(
+        [&stored],
         &[
-            ("#Broker Name", |sent| plain_cell(&*sent.queue.broker_name)),
-            ("#QID", |sent| plain_cell(sent.queue.queue_id)),
-            ("#Send Result", |sent| plain_cell(status_name(sent.status))),
-            ("#MsgId", |sent| plain_cell(&*sent.id)),
+            ("#Broker Name", |sent| {
+                plain_cell(&*sent.receipt.queue.broker_name)
+            }),
+            ("#QID", |sent| plain_cell(sent.receipt.queue.queue_id)),
+            ("#Send Result", |sent| plain_cell(sent.status_name())),
+            ("#MsgId", |sent| plain_cell(&*sent.receipt.id)),
         ],
     );
     let trace_failure =

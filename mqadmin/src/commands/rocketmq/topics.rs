@@ -4,11 +4,12 @@
 use clap::{Args, ValueEnum};
 use minimq_client::Error;
 use minimq_common::acl::internal::is_retry_or_dlq_topic;
-use minimq_protocol::body::{Attributes, TopicConfig};
+use minimq_protocol::body::TopicConfig;
 use minimq_protocol::perm;
 use serde_json::json;
 
 use crate::commands::shared::topic_stats::list_topics;
+use crate::connection::reachability::Needs;
 use crate::connection::target::{SetFilter, Target};
 use crate::operations::catalog::topics::PlacedTopic;
 use crate::operations::order_config::check_queues;
@@ -172,8 +173,8 @@ struct UpdateOrderConfArgs {
     order_conf: Option<String>,
 }
 
-fn format_topic_config(topic: &TopicConfig, attributes: Option<&Attributes>) -> String {
-    let attributes = attributes.map(|all| {
+fn format_topic_config(topic: &TopicConfig) -> String {
+    let attributes = topic.attributes.as_ref().map(|all| {
         let pairs = Vec::from_iter(all.iter().map(|(key, value)| format!("{key}={value}")));
         format!(", attributes={{{}}}", pairs.join(", "))
     });
@@ -210,7 +211,7 @@ async fn update(cx: &Context, args: &UpdateTopicArgs) -> Outcome {
     let config_line = done
         .stored
         .last()
-        .map(|stored| format_topic_config(&stored.topic, stored.attributes.as_ref()));
+        .map(|stored| format_topic_config(&stored.topic));
     Ok(
         Report::new(json!({ "topic": args.topic, "brokers": broker_addrs }))
             .lines(
@@ -272,6 +273,8 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
             let old_perm = topic.perm;
             let updated = TopicConfig {
                 perm: new_perm,
+                // The broker keeps the attributes that a request does not name.
+                attributes: None,
                 ..topic
             };
             if old_perm != new_perm {
@@ -288,7 +291,7 @@ async fn update_permission(cx: &Context, args: &UpdateTopicPermArgs) -> Outcome 
         };
         old_perms.push((addr, old_perm));
         if old_perm != new_perm && args.target.broker.is_some() {
-            config_line = Some(format!("{}.", format_topic_config(&updated, None)));
+            config_line = Some(format!("{}.", format_topic_config(&updated)));
         }
     }
     if old_perms.is_empty() {
@@ -443,6 +446,10 @@ async fn clusters(cx: &Context, args: &TopicClusterListArgs) -> Outcome {
 /// and the default in a pipe), or with their clusters and groups (`-c`).
 async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
     let mut topics = cx.admin.topics().await?;
+    // Every master registers some topics, so an empty list may only mean that none has registered yet.
+    if topics.is_empty() {
+        cx.record_all_unreached_sets(Needs::Master).await?;
+    }
     topics.sort();
     let includes_system_topics = args.all || !cx.is_on_terminal();
     // `is_user_topic` needs the brokers, because their names and those of their clusters are topics too.

@@ -64,13 +64,12 @@ async fn query(cx: &Context, args: &QueryMsgTraceByIdArgs) -> Outcome {
             "success": send.success,
         })
     });
-    // A negative `cost_ms` means that the end of the consumption was not recorded.
     let consumptions = trace.consumptions.iter().map(|consumption| {
         json!({
             "group": consumption.group,
             "clientHost": consumption.client_host,
             "time": consumption.time,
-            "costMs": (consumption.cost_ms >= 0).then_some(consumption.cost_ms),
+            "costMs": consumption.cost_ms,
             "success": consumption.success,
             "retries": consumption.retries,
         })
@@ -120,8 +119,8 @@ async fn query(cx: &Context, args: &QueryMsgTraceByIdArgs) -> Outcome {
                         plain_cell(text::time_or_na(consumption.time))
                     }),
                     ("#CostTimes", |consumption| match consumption.cost_ms {
-                        ..0 => plain_cell("N/A"),
-                        ms => plain_cell(format!("{ms}ms")),
+                        None => plain_cell("N/A"),
+                        Some(ms) => plain_cell(format!("{ms}ms")),
                     }),
                     ("#Status", |consumption| {
                         plain_cell(status_text(consumption.success))

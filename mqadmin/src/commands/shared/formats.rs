@@ -14,6 +14,9 @@ use crate::output::report::Report;
 use crate::output::text;
 pub(crate) use crate::queries::body_text::{body_text, to_hex};
 
+/// The limit for unpacking the body of a record that is read from a file.
+pub(crate) const MAX_PLAIN_BODY_BYTES: usize = 64 << 20;
+
 pub(crate) fn message_json(message: &Delivery) -> Value {
     record_json(
         message.record(),
@@ -23,7 +26,11 @@ pub(crate) fn message_json(message: &Delivery) -> Value {
 }
 
 /// `plain_body` is the record's body after decompression.
-pub(crate) fn record_json(record: &MessageView, broker: &str, plain_body: &[u8]) -> Value {
+pub(crate) fn record_json(
+    record: &MessageView<impl AsRef<[u8]>>,
+    broker: &str,
+    plain_body: &[u8],
+) -> Value {
     let body = String::from_utf8_lossy(plain_body);
     // A body that is not UTF-8 is included as hex too, so that `mqadmin send` can recreate the message.
     let is_invalid_utf8 = matches!(body, Cow::Owned(_));

@@ -54,7 +54,7 @@ pub(super) async fn page(site: &Rc<Site>) -> Result<Page, Failure> {
             @if let Some(last_ms) = samples.last_complete_ms { "; the last complete sample was taken " (age(last_ms)) }
             "."
         }
-        h2 { "Groups with the largest lag" }
+        h2 { "Groups that are furthest behind in time" }
         (overview.lag_table(&samples))
         (sets::tables(&overview.sets))
         (servers::other_servers_table(&overview.state, &overview.missing_servers))

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use minimq_client::Error;
-use minimq_protocol::body::{Attributes, FullTopic, TopicConfig};
+use minimq_protocol::body::{Attributes, TopicConfig};
 use minimq_protocol::internal::catalog::entries::Placement;
 
 use super::applied::{ApplyOutcome, ChangedEntries, wait_until_applied};
@@ -65,7 +65,7 @@ impl PlacedTopic {
 
     /// The target's sets that have the topic, or are active and so may get it, each with the topic's current
     /// configuration there.
-    pub(crate) fn sets(&self) -> impl Iterator<Item = (&str, Option<&FullTopic>)> {
+    pub(crate) fn sets(&self) -> impl Iterator<Item = (&str, Option<&TopicConfig>)> {
         self.target
             .sets_in(&self.catalog)
             .map(|set| (set, self.configs_by_set.get(set)))
@@ -109,9 +109,7 @@ impl PlacedTopic {
         let mut requests = BTreeMap::<_, Vec<_>>::new();
         for (set, topic) in planned {
             let (old, new) = (
-                self.configs_by_set
-                    .get(set)
-                    .map(|config| Placement::of(config)),
+                self.configs_by_set.get(set).map(Placement::of),
                 Placement::of(topic),
             );
             // A set that loses read queues gets its own request: only that set can check them for unread messages.
@@ -136,7 +134,7 @@ impl PlacedTopic {
         &self,
         cx: &Context,
         planned: &mut PlannedConfigs,
-        attributes: Option<&str>,
+        changes: Option<&Attributes>,
     ) -> Result<ApplyOutcome, Failure> {
         let requested = planned.clone();
         let any_config = requested.values().next().ok_or_else(no_active_set)?;
@@ -153,7 +151,11 @@ impl PlacedTopic {
                     .proposer_among(requested.keys().map(String::as_str)),
                 false => self.catalog.proposer_among(sets.iter().copied()),
             };
-            match cx.admin.place_topic(addr, topic, attributes, &sets).await {
+            let topic = TopicConfig {
+                attributes: changes.cloned(),
+                ..topic.clone()
+            };
+            match cx.admin.place_topic(addr, &topic, &sets).await {
                 Ok(()) => last_accepting_master = Some(addr),
                 Err(error) => {
                     planned.retain(|set, _| !sets.contains(&set.as_str()));

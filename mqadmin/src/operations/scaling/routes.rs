@@ -219,7 +219,10 @@ async fn call_name_server<T: Default>(
     let refused = |why: &dyn Display| Failure::Refused(format!("{server}: {why}"));
     match answer.code {
         response::SUCCESS => decode(&answer.body).map_err(|error| refused(&error)),
-        response::QUERY_NOT_FOUND | response::TOPIC_NOT_EXIST => Ok(T::default()),
+        // The last is the answer for a topic whose masters have yet to register.
+        response::QUERY_NOT_FOUND | response::TOPIC_NOT_EXIST | response::SERVICE_NOT_AVAILABLE => {
+            Ok(T::default())
+        }
         _ => Err(refused(&answer.remark())),
     }
 }

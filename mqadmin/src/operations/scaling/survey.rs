@@ -71,7 +71,7 @@ impl TopicsSnapshot {
         // Skip the topics that brokers create: one named after the set, one named after the cluster, and a reply topic.
         // `has_placements` excludes the other system topics, and the retry and dead-letter topics.
         let system_topics = [&set, &session.cluster, &name::reply_topic(&session.cluster)];
-        for (name, topic) in admin.full_topics(addr).await?.topic_config_table {
+        for (name, topic) in admin.topic_configs(addr).await?.topic_config_table {
             if has_placements(&name) && !system_topics.contains(&&name) {
                 let entry = self.topics.entry(name).or_default();
                 entry.multi_tag = topic.topic_filter_type == TopicFilterType::MultiTag;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
+use minimq_protocol::internal::address_list;
 use minimq_protocol::internal::health::{DEPLOYMENT, Deployment};
 
 use crate::connection::context::Context;
@@ -77,5 +78,5 @@ fn raft_group_size(config_answer: &Command) -> usize {
     let config = parse_properties(&String::from_utf8_lossy(&config_answer.body));
     config
         .get("controllerDLegerPeers")
-        .map_or(1, |peers| peers.split_terminator(';').count().max(1))
+        .map_or(1, |peers| address_list(peers).count().max(1))
 }

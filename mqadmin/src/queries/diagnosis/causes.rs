@@ -3,7 +3,7 @@
 use minimq_protocol::internal::health::{Impact, LOG_IN_DOUBT, Problem, ProblemKind};
 
 use super::{Finding, KIND_NOT_EXAMINED, KIND_UNHEALTHY};
-use crate::queries::cluster::{BrokerSet, ClusterState, Layout, Node};
+use crate::queries::cluster::{BrokerSet, ClusterState, Elections, Layout, Node};
 
 /// The kinds of findings in which one cause produces the same `reason` text at every affected server.
 const MERGEABLE_KINDS: [&str; 5] = [
@@ -57,6 +57,18 @@ pub(super) fn lost_nodes(state: &ClusterState) -> impl Iterator<Item = &Node> {
 /// the catalog.
 pub(super) fn lacks_quorum(state: &ClusterState) -> bool {
     lost_nodes(state).next().is_some() && state.tolerable_voter_failures().is_none()
+}
+
+/// Also true if a majority runs without a leader, as it does if one of those name servers has an empty disk, and so no
+/// vote.
+pub(super) fn cannot_elect(state: &ClusterState) -> bool {
+    let any = |elections| {
+        state
+            .name_servers
+            .iter()
+            .any(|server| server.elections == elections)
+    };
+    lacks_quorum(state) || any(Elections::NoLeader) && !any(Elections::HasLeader)
 }
 
 pub(super) fn is_halted_by_lost_nodes(state: &ClusterState, set: &BrokerSet) -> bool {

@@ -1,4 +1,4 @@
-//! Finds topics that may store a repeated send twice, although they have a deduplication window (`dedup.window`).
+//! Finds topics that may store a repeated send twice, in spite of deduplication.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub(super) fn examine(masters: &[Master<'_>], findings: &mut Vec<Finding>) {
     for master in masters {
         for (name, topic) in &master.topics {
             if perm::is_writable(topic.perm) && topic.write_queue_nums > 0 {
-                let attributes = topic.extras.attributes.as_ref();
+                let attributes = topic.attributes.as_ref();
                 let window = attributes.and_then(|all| all.get(WINDOW_ATTRIBUTE));
                 topics
                     .entry(name)

@@ -7,8 +7,21 @@ use super::{Finding, Severity, finding, reported};
 use crate::queries::cluster::Node;
 use crate::queries::disk;
 
-const FREE_SPACE_REMEDY: &str = "free disk space, or enlarge the disk. `mqadmin topic top` shows what fills it, and \
-    docs/operate/retain.md how to remove one topic's bytes without losing those of others";
+/// Says first what the way out needs, because nobody can tell from its commands that it cannot work.
+pub(super) fn free_space_remedy(node: &Node) -> &'static str {
+    match node.config.get("archiveLocation") {
+        Some(location) if !location.is_empty() => {
+            "free disk space, or enlarge the disk. `mqadmin topic top` shows what fills it, and \"If one topic has \
+             filled the disk\" in docs/operate/retain.md how to remove one topic's bytes without losing those of others"
+        }
+        _ => {
+            "removing one topic's bytes needs an archive, which this broker lacks. Free disk space or enlarge the disk. \
+             If `mqadmin topic top` shows that a topic fills it, you can instead restart the set with an \
+             archiveLocation, which needs some free MB, and follow \"If one topic has filled the disk\" in \
+             docs/operate/retain.md"
+        }
+    }
+}
 
 pub(super) fn examine(node: &Node) -> Option<Finding> {
     let problems = Vec::from_iter(
@@ -28,7 +41,7 @@ pub(super) fn examine(node: &Node) -> Option<Finding> {
             "disk near its limit",
             subject,
             reason,
-            FREE_SPACE_REMEDY,
+            free_space_remedy(node),
         ));
     }
     // The worst impact sorts first.
@@ -39,7 +52,7 @@ pub(super) fn examine(node: &Node) -> Option<Finding> {
     );
     // A disk problem that is only a warning means low space.
     if impact == Impact::Warning {
-        FREE_SPACE_REMEDY.clone_into(&mut disk_finding.remedy);
+        free_space_remedy(node).clone_into(&mut disk_finding.remedy);
     }
     Some(disk_finding)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minimq_protocol::body::FullTopic;
+use minimq_protocol::body::TopicConfig;
 use minimq_protocol::internal::catalog::broker_keys::CLUSTER_KEYS;
 use minimq_protocol::internal::dedup::WINDOW_ATTRIBUTE;
 use serde_json::Value;
@@ -167,7 +167,7 @@ fn topic_settings(master: &Master<'_>) -> SettingsTable {
 
 /// The topic settings that should be equal at all sets. Queue counts and permission may differ, because operators use
 /// them to weight and drain sets. Another check compares the deduplication window.
-fn shared_settings(topic: &FullTopic) -> Settings {
+fn shared_settings(topic: &TopicConfig) -> Settings {
     let mut settings = settings::of_topic(topic);
     for key in ["readQueueNums", "writeQueueNums", "perm", WINDOW_ATTRIBUTE] {
         settings.remove(key);

@@ -9,6 +9,7 @@ use minimq_protocol::body::{
 };
 use minimq_protocol::name;
 
+use super::dropped::without_dropped_messages;
 use super::stuck::{self, MemberReports, ReceivedByGroup, queue_name};
 use super::{Finding, Master, Severity, Thresholds, finding, group_settings};
 use crate::connection::context::Context;
@@ -43,7 +44,7 @@ pub(super) async fn examine(
             Severity::Warning,
             "dead letters",
             format!("group {group}: {count} not handled"),
-            "the group has given up on them, and they expire like all messages",
+            "the group has given up on them, and they stay until they are replayed or discarded",
             format!(
                 "`mqadmin dlq list {}` shows why; `dlq replay` sends them again, `dlq discard` gives up on them",
                 text::quoted(group)
@@ -70,7 +71,10 @@ pub(super) async fn examine(
     // A stuck group also falls behind. Skip its lag, so that the cause is reported only once.
     let stuck_groups = BTreeSet::from_iter(stuck.iter().filter_map(|found| found.group.as_ref()));
     let other_lags = lags.iter().filter(|lag| !stuck_groups.contains(&lag.group));
-    findings.extend(other_lags.filter_map(|lag| find_lag_problem(lag, limits.late_after())));
+    for lag in other_lags {
+        let lag = without_dropped_messages(cx, lag, limits.late_after()).await;
+        findings.extend(find_lag_problem(&lag, limits.late_after()));
+    }
     findings.extend(stuck);
     if state.sets.iter().all(|set| set.master().is_some()) {
         check_subscribed_topics(cx, &groups, findings).await?;
@@ -115,7 +119,7 @@ fn find_lag_problem(group: &GroupLag, late_after: Duration) -> Option<Finding> {
         return None;
     } else if group.is_paused {
         paused_finding(group)
-    } else if group.members.is_empty() {
+    } else if group.members.is_empty() && !group.has_busy_worker {
         no_consumers_finding(group)
     } else {
         stays_behind_finding(group, late_after)?
@@ -344,8 +348,7 @@ async fn received_queues<'g>(cx: &Context, groups: &'g [GroupProgress]) -> Recei
     received
 }
 
-/// Finds groups in receive mode that have too many messages in flight, or that read a FIFO topic without keeping its
-/// order.
+/// Finds groups in receive mode that have too many messages in flight.
 fn check_receiving_groups(received: &ReceivedByGroup<'_>, findings: &mut Vec<Finding>) {
     for (group, queues) in received {
         let full = queues
@@ -360,20 +363,6 @@ fn check_receiving_groups(received: &ReceivedByGroup<'_>, findings: &mut Vec<Fin
                 format!(
                     "`mqadmin group describe {}` shows the oldest; or raise maxInFlightPerGroup, or maxInFlight for \
                      all groups together",
-                    text::quoted(group)
-                ),
-            )
-            .with_group(group)
-        }));
-        let unordered = queues.iter().filter(|entry| entry.unordered);
-        findings.extend(BTreeSet::from_iter(unordered.map(|entry| &entry.queue.topic)).iter().map(|topic| {
-            finding(
-                Severity::Warning,
-                "no order",
-                format!("group {group} for {topic}"),
-                "the topic is of type FIFO, but only a group that is set to order gets its messages in order",
-                format!(
-                    "`mqadmin group alter {} --set consumeMessageOrderly=true`, or let the consumers ask for order",
                     text::quoted(group)
                 ),
             )

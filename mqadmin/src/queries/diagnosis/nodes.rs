@@ -56,6 +56,12 @@ fn node_down_finding(state: &ClusterState, set: &BrokerSet, node: &Node) -> Find
     let usual_remedy = "start `minimq node` on that machine, or on a new one with the same name and options. If it runs, \
          check its log and its network";
     let remedy = match causes::forced_election(set) {
+        // Neither a new name server nor an election is possible without a majority.
+        _ if node.name_server_addr().is_some() && causes::cannot_elect(state) => {
+            "start `minimq node` on that machine, with its data; if it runs, check its log and its network. If half of \
+             the nodes or more have lost their data, follow \"If two disks are lost\" in docs/reference/nodes.md"
+                .to_owned()
+        }
         // Do not suggest a new machine: the lost one may have the only complete log.
         Some(election_advice) => {
             format!("start `minimq node` on that machine, with its data. {election_advice}")

@@ -35,15 +35,6 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
                 "start it or its node again, or see that it reaches the name servers; one that was replaced is \
                  forgotten after 10 minutes",
             ));
-        } else if proxy.report.ignored_namespaces > 0 {
-            findings.push(finding(
-                Severity::Warning,
-                "namespaces ignored",
-                format!("{subject}: set by {} of its clients", proxy.report.ignored_namespaces),
-                "clients of different namespaces share their topics and groups",
-                "set grpcEnableNamespaces=true at all proxies, which gives those clients new topics and groups; or \
-                 remove their namespace",
-            ));
         }
     }
     findings

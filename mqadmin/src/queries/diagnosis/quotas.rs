@@ -5,22 +5,27 @@ use crate::connection::context::{BrokerAddress, Context};
 use crate::output::text;
 use crate::queries::quotas::{Quota, quotas_at};
 
-/// Asks the brokers in `alive`. `registered` serves only to look up their names by address.
+/// Asks the brokers in `alive`. `registered` serves only to look up their names by address. Returns the shares of the
+/// disk, which `filling` reports.
 pub(super) async fn examine(
     cx: &Context,
     alive: &[&BrokerAddress],
     registered: &[BrokerAddress],
     findings: &mut Vec<Finding>,
-) {
+) -> Vec<Quota> {
     let addrs: Vec<String> = alive.iter().map(|broker| broker.addr.clone()).collect();
     // Ignore errors: another check reports brokers that do not answer.
     let (quotas, _failures) = quotas_at(cx, &addrs, registered).await.unwrap_or_default();
+    let (disk_shares, quotas): (Vec<_>, Vec<_>) = quotas
+        .into_iter()
+        .partition(|quota| quota.usage.is_disk_share);
     findings.extend(
         quotas
             .iter()
             .filter(|quota| quota.is_limiting())
             .map(throttling_warning),
     );
+    disk_shares
 }
 
 fn throttling_warning(quota: &Quota) -> Finding {

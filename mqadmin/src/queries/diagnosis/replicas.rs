@@ -79,7 +79,7 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
                     .into_iter()
                     .flat_map(|master| check_failover_keys(master, slave)),
             );
-            findings.extend(check_replicating(slave).or_else(|| check_lag(master?, slave)));
+            findings.extend(check_replicating(set, slave).or_else(|| check_lag(master?, slave)));
         }
     }
     findings
@@ -227,13 +227,17 @@ fn check_has_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Fi
     ))
 }
 
-fn check_replicating(slave: &Node) -> Option<Finding> {
+fn check_replicating(set: &BrokerSet, slave: &Node) -> Option<Finding> {
     let error = slave.replication.as_ref()?.trouble.as_ref()?;
     // A slave that merely cannot reach its master stays ready. If `error` makes the slave not ready, only an operator
     // can solve the problem.
     let needs_operator = (slave.problems())
         .any(|problem| problem.impact == Impact::NotReady && problem.reason.starts_with(error));
     let remedy = match needs_operator {
+        _ if set.master().is_none() => {
+            "see why the set has no master, and keep this member's data, which may be the last copy. If half of the \
+             nodes or more have lost theirs, follow \"If two disks are lost\" in docs/reference/nodes.md"
+        }
         true => {
             "waiting does not help, so do what is said above; to empty a node, move its whole data folder away"
         }

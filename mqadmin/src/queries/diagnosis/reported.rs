@@ -40,7 +40,10 @@ pub(super) fn finding_from_problem(subject: &str, problem: &Problem) -> Finding 
 /// The advice for each kind of problem. It must be valid for nodes, for separate roles and for a single process.
 fn remedy(kind: ProblemKind) -> &'static str {
     match kind {
-        ProblemKind::Server | ProblemKind::Proxy | ProblemKind::Timers => "read this server's log",
+        ProblemKind::Server | ProblemKind::Timers => "read this server's log",
+        ProblemKind::Proxy => {
+            "correct the setting if one is named above, and read this server's log"
+        }
         ProblemKind::Access => "correct the account, file or setting that is named above",
         ProblemKind::Archive => {
             "check the archive's storage; `mqadmin archive describe` shows what waits"

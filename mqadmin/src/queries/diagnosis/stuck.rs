@@ -34,6 +34,9 @@ const EXTRA_LOOKS: u32 = LOOKS / 2;
 /// is merely slow.
 const SLOWDOWN_FACTOR: f64 = 2.0;
 
+/// A message that is received in order blocks its message group once it has been handed out this often.
+const BLOCKING_ATTEMPTS: i64 = 4;
+
 /// By client id.
 pub(super) type MemberReports = BTreeMap<String, ConsumerRunningInfo>;
 /// For each group in receive mode, the queues from which it receives.
@@ -300,9 +303,18 @@ async fn watch_member(
     vec![without_progress.with_group(name)]
 }
 
+/// A message that waits for its retry holds up only the messages that must follow it.
+fn may_block(queue: &ReceivedQueue) -> bool {
+    queue.oldest_is_ordered || !queue.oldest_waits_for_retry
+}
+
+fn keeps_failing_in_order(queue: &ReceivedQueue) -> bool {
+    queue.oldest_is_ordered && queue.oldest_attempts >= BLOCKING_ATTEMPTS
+}
+
 /// Watches a group in receive mode. The broker cannot see handlers, and a job may take long by design. So a message is
 /// reported only if it is older than `--late`, stays unacknowledged during the watch, and at some look is its queue's
-/// only message in flight.
+/// only message in flight. A message that is received in order and keeps failing is reported whatever else is in flight.
 async fn watch_receivers(
     cx: &Context,
     group: &GroupProgress,
@@ -311,7 +323,10 @@ async fn watch_receivers(
 ) -> Vec<Finding> {
     let late_since_ms = text::now_ms() - limits.late_after().as_millis() as i64;
     let is_late = |queue: &&ReceivedQueue| {
-        queue.in_flight > 0 && (1..=late_since_ms).contains(&queue.oldest_timestamp)
+        queue.in_flight > 0
+            && may_block(queue)
+            && (1..=late_since_ms).contains(&queue.oldest_timestamp)
+            || keeps_failing_in_order(queue)
     };
     // In each entry, `in_flight` is the smallest number seen at any look.
     let mut still = Vec::from_iter(queues.iter().filter(is_late).cloned());
@@ -333,8 +348,11 @@ async fn watch_receivers(
             let mut same = current.iter().filter(|now| {
                 now.queue == before.queue && now.oldest_offset == before.oldest_offset
             });
-            let Some(now) = same.next() else { return false };
+            let Some(now) = same.next().filter(|now| may_block(now)) else {
+                return false;
+            };
             before.cursor = now.cursor;
+            before.oldest_attempts = now.oldest_attempts;
             before.in_flight = before.in_flight.min(now.in_flight);
             true
         });
@@ -342,7 +360,9 @@ async fn watch_receivers(
     // With several still queues, also require that the broker's delivery position, `cursor`, has passed later messages.
     let is_only_still_queue = still.len() == 1;
     still.retain(|queue| {
-        queue.in_flight == 1 && (is_only_still_queue || queue.cursor - queue.oldest_offset > 1)
+        keeps_failing_in_order(queue)
+            || queue.in_flight == 1
+                && (is_only_still_queue || queue.cursor - queue.oldest_offset > 1)
     });
     cx.map_concurrently(&still, |queue| {
         blocked_queue_finding(cx, &group.group, &queue.queue, queue.oldest_offset)

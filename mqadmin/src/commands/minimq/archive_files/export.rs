@@ -9,11 +9,8 @@ use bytes::Bytes;
 use minimq_common::internal::escape_line;
 use minimq_protocol::MessageView;
 
-use crate::commands::shared::formats::record_json;
+use crate::commands::shared::formats::{MAX_PLAIN_BODY_BYTES, record_json};
 use crate::failure::{Failure, cannot};
-
-/// The client library has the same limit.
-const MAX_DECOMPRESSED_BODY_BYTES: usize = 64 << 20;
 
 #[derive(Clone, Copy)]
 pub(super) enum Destination<'a> {
@@ -77,21 +74,16 @@ impl Export {
 
 fn json_line(broker: &str, record: Bytes) -> Result<String, String> {
     let record = MessageView::parse(record).map_err(|error| error.to_string())?;
-    let body = record
-        .plain_body(MAX_DECOMPRESSED_BODY_BYTES)
-        .map_err(|error| {
-            format!(
-                "the body at offset {} of queue {} cannot be unpacked: {error}",
-                record.queue_offset(),
-                record.queue_id()
-            )
-        })?;
+    let body = record.plain_body(MAX_PLAIN_BODY_BYTES).map_err(|error| {
+        format!(
+            "the body at offset {} of queue {} cannot be unpacked: {error}",
+            record.queue_offset(),
+            record.queue_id()
+        )
+    })?;
     Ok(record_json(&record, broker, &body).to_string())
 }
 
 fn write_failure(error: io::Error) -> Failure {
-    match error.kind() {
-        io::ErrorKind::BrokenPipe => Failure::ReaderGone,
-        _ => Failure::io("cannot write the messages", error),
-    }
+    Failure::of_output("cannot write the messages", error)
 }

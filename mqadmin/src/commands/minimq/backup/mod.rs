@@ -55,6 +55,9 @@ struct UsersArgs {
     /// Reads the passphrase from this file instead (-: standard input)
     #[arg(long)]
     passphrase_file: Option<String>,
+    /// Leaves the users out. If there are any, either this or --users is needed
+    #[arg(long, conflicts_with = "users")]
+    without_users: bool,
 }
 
 #[derive(Args)]

@@ -104,7 +104,11 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
     }
     let users = match &passphrase {
         Some(passphrase) => Some(Users::load(&storage, &manifest, until, passphrase).await?),
-        None => None,
+        None if args.users.without_users => None,
+        None => {
+            users::refuse_if_backup_has_any(&storage, &manifest).await?;
+            None
+        }
     };
     let mut end = last.log_end;
     let mut checker = RecordChecker::new(
@@ -148,7 +152,7 @@ pub(super) async fn restore(cx: &Context, args: &RestoreArgs) -> Outcome {
         "users": users.is_some(),
         "damaged": damage_json(damaged_ranges),
     });
-    let about_users = describe_users(&storage, &manifest, users.as_ref()).await;
+    let about_users = describe_users(users.as_ref());
     let stale_users_warning = users.filter(|users| users.time < time).map(|users| {
         format!(
             "changes of users after {} are undone: repeat deletions and changes of passwords",
@@ -182,25 +186,15 @@ pub(super) fn how_to_start(root: &impl std::fmt::Display, broker: &str) -> [Stri
     ]
 }
 
-async fn describe_users(
-    storage: &BackupStorage,
-    manifest: &Manifest,
-    restored: Option<&Users>,
-) -> String {
-    if let Some(users) = restored {
-        return format!(
+fn describe_users(restored: Option<&Users>) -> String {
+    match restored {
+        Some(users) => format!(
             "{STORE_FOLDER}/{USERS_FILE} has the users and policies of {}. If you run mqbroker with an authConfigPath, \
              move the file there.",
             text::time(users.time)
-        );
+        ),
+        None => "The store has no users.".to_owned(),
     }
-    let remedy = match users::saved_time(storage, manifest, None).await {
-        Ok(Some(_)) => "The backup has them: restore it with --users",
-        Ok(None) => "The backup has none: if the broker had any, create them again",
-        // Ignore the error, because listing files needs a permission that the rest of a restore does not need.
-        Err(_) => "If the backup has them, restore it with --users",
-    };
-    format!("This restore leaves out users and their policies. {remedy}.")
 }
 
 /// Removes what an interrupted restore has left. `UNFINISHED_LOG` goes last, because its presence keeps brokers from

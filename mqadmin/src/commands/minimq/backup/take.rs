@@ -22,7 +22,7 @@ use super::files::BackupStorage;
 use super::manifest::{self, Manifest, Part, Run};
 use super::records::{Position, RecordChecker, damage_json, damage_warning};
 use super::source::{Source, end_of_first_part};
-use super::users::Users;
+use super::users::{self, Users};
 use super::{BackupArgs, MAX_CONCURRENT_PARTS, progress_bar, read_passphrase};
 use crate::connection::context::Context;
 use crate::failure::Failure;
@@ -382,7 +382,11 @@ pub(super) async fn backup(cx: &Context, args: &BackupArgs) -> Outcome {
     let log_info = read_log_info(&answer, addr)?;
     let users = match &passphrase {
         Some(_) => Some(Users::fetch(cx, addr, log_info.time).await?),
-        None => None,
+        None if args.users.without_users => None,
+        None => {
+            users::refuse_if_broker_has_any(cx, addr).await?;
+            None
+        }
     };
     let _lock = if cx.dry_run {
         None
@@ -506,11 +510,10 @@ fn run_report(
         let time = text::time(log_info.time);
         format!("{storage} has {broker} as it was at {time}; {size} were new")
     });
-    let report = report.line(if has_users {
+    let report = report.lines(has_users.then(|| {
         "The users and their policies are included, encrypted. A restore needs the same passphrase"
-    } else {
-        "This run leaves out users and their policies. If the broker has any, add --users"
-    });
+            .to_owned()
+    }));
     if missed_bytes == 0 {
         return report;
     }

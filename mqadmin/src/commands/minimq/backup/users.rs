@@ -15,6 +15,7 @@ use super::manifest::Manifest;
 use crate::connection::context::Context;
 use crate::failure::{Failure, cannot};
 use crate::queries::answers::is_unsupported_request;
+use crate::queries::brokers::config;
 
 pub(super) const FOLDER: &str = "users";
 /// The store's subfolder for `users.json`, unless `authConfigPath` is set.
@@ -38,7 +39,7 @@ fn associated_data(broker: &str, time: i64) -> String {
 }
 
 /// The time of the last run up to `until` that saved users. If only later runs did, the time of the earliest of them.
-pub(super) async fn saved_time(
+async fn saved_time(
     storage: &BackupStorage,
     manifest: &Manifest,
     until: Option<i64>,
@@ -52,6 +53,41 @@ pub(super) async fn saved_time(
     Ok(last.or_else(|| saved_times.next()))
 }
 
+/// Refuses a backup that would leave out the broker's users or accounts unasked.
+pub(super) async fn refuse_if_broker_has_any(cx: &Context, addr: &str) -> Result<(), Failure> {
+    let keys = config(cx, addr).await?;
+    let is_on = |key| keys.get(key).is_some_and(|value| value == "true");
+    if is_on("authenticationEnabled") {
+        return Err(Failure::Usage(format!(
+            "{addr} has users: add --users and --passphrase-file FILE to save them encrypted, or --without-users"
+        )));
+    }
+    if is_on("aclEnable") {
+        return Err(Failure::Usage(format!(
+            "{addr} has accounts in its aclFile, which a backup cannot hold: copy that file, and add --without-users"
+        )));
+    }
+    Ok(())
+}
+
+/// Refuses a restore that would leave out the backup's users unasked.
+pub(super) async fn refuse_if_backup_has_any(
+    storage: &BackupStorage,
+    manifest: &Manifest,
+) -> Result<(), Failure> {
+    const CHOICE: &str =
+        "add --users and --passphrase-file FILE to restore them, or --without-users";
+    match saved_time(storage, manifest, None).await {
+        Ok(None) => Ok(()),
+        Ok(Some(_)) => Err(Failure::Usage(format!("{storage} has users: {CHOICE}"))),
+        // Listing files needs a permission that the rest of a restore does not need.
+        Err(failure) => Err(Failure::Refused(format!(
+            "cannot tell whether {storage} has users ({}): allow listing its files, or add --without-users",
+            failure.describe()
+        ))),
+    }
+}
+
 impl Users {
     pub(super) async fn fetch(cx: &Context, addr: &str, time: i64) -> Result<Self, Failure> {
         let request = Command::request(request::BACK_UP_USERS);
@@ -61,7 +97,7 @@ impl Users {
                 json: answer.body,
             }),
             Err(error) if is_unsupported_request(&error) => Err(Failure::Refused(format!(
-                "{addr} cannot back up its users: upgrade it, or leave out --users and copy its {USERS_FILE}"
+                "{addr} cannot back up its users: upgrade it, or use --without-users and copy its {USERS_FILE}"
             ))),
             Err(error) => Err(error.into()),
         }
@@ -115,7 +151,7 @@ impl Users {
             }),
             None => Err(Failure::Refused(format!(
                 "cannot decrypt {storage}/{name}: the passphrase is wrong, or the file is damaged. Give the passphrase \
-                 of that run, or restore without --users"
+                 of that run, or restore with --without-users"
             ))),
         }
     }

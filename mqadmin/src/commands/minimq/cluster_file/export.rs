@@ -141,7 +141,7 @@ async fn topics_section(cx: &Context, sets: &[SetState]) -> Result<Section, Fail
                 ));
             }
         }
-        let defaults = of_topic(&new_topic(name).into());
+        let defaults = of_topic(&new_topic(name));
         section.insert(
             name.clone(),
             entry(settings, &defaults, sets, |set| {
@@ -165,7 +165,7 @@ fn groups_section(cx: &Context, sets: &[SetState]) -> Section {
                 .filter_map(|set| set.groups.get(name))
                 .map(settings_of_group),
         );
-        let defaults = settings_of_group(&SubscriptionGroupConfig::new(name).into());
+        let defaults = settings_of_group(&SubscriptionGroupConfig::new(name));
         for key in ["groupSysFlag", "subscriptionDataSet"] {
             if settings.remove(key).as_ref() != defaults.get(key) {
                 cx.reach.warn(format!(

@@ -1,6 +1,6 @@
 //! Plans the `groups` section, except for the groups' filters (see `filters.rs`).
 
-use minimq_protocol::body::{FullGroup, SubscriptionGroupConfig};
+use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::internal::attributes::Owner;
 use minimq_protocol::internal::limits::check_group;
 use minimq_protocol::name;
@@ -24,7 +24,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
         Owner::Group,
         &entry.attributes,
     );
-    let default = FullGroup::from(SubscriptionGroupConfig::new(name));
+    let default = SubscriptionGroupConfig::new(name);
     // A set that lacks the group starts from another set's settings, or else from the defaults.
     let template = sets
         .iter()
@@ -42,7 +42,6 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
         let base = before.unwrap_or(template);
         let mut after = update.applied_to(base.clone());
         after
-            .extras
             .attributes
             .get_or_insert_default()
             .extend(attributes.clone());
@@ -66,9 +65,9 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
                 );
             }
         }
-        after.extras.attributes = prefixed_changes(
-            before.and_then(|group| group.extras.attributes.as_ref()),
-            after.extras.attributes,
+        after.attributes = prefixed_changes(
+            before.and_then(|group| group.attributes.as_ref()),
+            after.attributes,
         );
         plan.add_change(
             Some(set),

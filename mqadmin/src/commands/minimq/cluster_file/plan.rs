@@ -5,9 +5,9 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use minimq_protocol::body::{
-    AclInfo, Attributes, FilterAttachment, FullGroup, FullTopic, UserInfo,
+    AclInfo, Attributes, FilterAttachment, SubscriptionGroupConfig, TopicConfig, UserInfo,
 };
-use minimq_protocol::internal::attributes::{Owner, RESERVE_TIME};
+use minimq_protocol::internal::attributes::Owner;
 
 use super::source::Diagnostic;
 use super::state::SetState;
@@ -16,7 +16,7 @@ use crate::connection::context::Context;
 use crate::connection::topology::CatalogView;
 use crate::operations::catalog::topics::PlannedConfigs;
 use crate::operations::risks::{Caller, Reaction, Risk};
-use crate::options::times::whole_hours;
+use crate::options::units::without_unit;
 use crate::queries::settings::{Settings, differing_keys, value_text};
 
 #[derive(Default)]
@@ -43,12 +43,12 @@ pub(super) struct Change {
 
 /// The request that applies a change. It carries only the attributes that change, each as `+key`.
 pub(super) enum Request {
-    Topic(FullTopic),
+    Topic(TopicConfig),
     OrderConfig {
         topic: String,
         value: Option<String>,
     },
-    Group(FullGroup),
+    Group(SubscriptionGroupConfig),
     DeployFilter {
         name: String,
         version: i32,
@@ -162,15 +162,10 @@ impl Plan {
         given: &Attributes,
     ) -> Attributes {
         let valid = given.iter().filter_map(|(key, value)| {
-            // Only `reserve.time` may have a unit, as in `30d`. Brokers store it as a number of hours.
-            let hours = || {
-                whole_hours(value)
-                    .filter(|_| key == RESERVE_TIME.key)?
-                    .try_into()
-                    .ok()
+            let value = match value.parse::<i64>() {
+                Ok(number) => number.to_string(),
+                Err(_) => without_unit(key, value),
             };
-            let number = value.parse::<i64>().ok().or_else(hours);
-            let value = number.map_or_else(|| value.clone(), |number| number.to_string());
             self.ok_or_add_error(&[path, &[key]].concat(), owner.check(key, &value))?;
             Some((key.clone(), value))
         });

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use minimq_client::internal::retry_while_compiling;
 use minimq_protocol::Command;
-use minimq_protocol::body::{GroupsToSet, TopicsToSet};
+use minimq_protocol::body::{GroupsToSet, TopicsToSet, attribute_changes_text};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::FilterVersionRequest;
 use minimq_protocol::internal::catalog::entries::Placement;
@@ -23,7 +23,6 @@ use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::operations::catalog::applied::{ChangedEntries, wait_until_applied};
 use crate::operations::order_config;
-use crate::operations::topics::changes_text;
 use crate::queries::placements::has_placements;
 
 /// Maximum number of topics or groups in one request. They are batched because a broker fsyncs its metadata and
@@ -91,7 +90,7 @@ fn steps_by_master(plan: &Plan) -> BTreeMap<&str, Vec<Step<'_>>> {
         };
         // Changes of a topic are merged only if they also have the same placement.
         let steps = by_master.entry(&catalog.proposer).or_default();
-        let placement = topic.map(|topic| Placement::of(topic));
+        let placement = topic.map(Placement::of);
         let index = *step_index_by_change
             .entry((&change.subject, &change.details, placement))
             .or_insert(steps.len());
@@ -249,23 +248,13 @@ async fn send_one(cx: &Context, step: &Step<'_>) -> Result<(), Failure> {
     let (admin, addr) = (&cx.admin, step.addr);
     match &step.change.request {
         Request::Topic(topic) if !step.sets.is_empty() => {
-            let changes = topic.extras.attributes.as_ref().map(changes_text);
-            admin
-                .place_topic(addr, topic, changes.as_deref(), &step.sets)
-                .await?;
+            admin.place_topic(addr, topic, &step.sets).await?
         }
-        Request::Topic(topic) => match &topic.extras.attributes {
-            Some(changes) => drop(
-                admin
-                    .create_topic_with(addr, topic, &changes_text(changes))
-                    .await?,
-            ),
-            None => admin.create_topic(addr, topic).await?,
-        },
+        Request::Topic(topic) => admin.create_topic(addr, topic).await?,
         Request::OrderConfig { topic, value } => {
             order_config::store(cx, topic, value.as_deref()).await?
         }
-        Request::Group(group) => admin.create_full_group(addr, group).await?,
+        Request::Group(group) => admin.create_group(addr, group).await?,
         // Send a raw request, because the client's methods for filters send to the masters of all clusters.
         Request::DeployFilter {
             name,
@@ -297,7 +286,7 @@ async fn send_one(cx: &Context, step: &Step<'_>) -> Result<(), Failure> {
         Request::Policies(acl) => admin.update_acl(addr, acl).await?,
         Request::Quotas { account, changes } => {
             admin
-                .update_account_quota(addr, account, &changes_text(changes))
+                .update_account_quota(addr, account, &attribute_changes_text(changes))
                 .await?
         }
     }

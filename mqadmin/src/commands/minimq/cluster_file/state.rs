@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use minimq_client::Error;
 use minimq_protocol::body::{
-    AclInfo, Attributes, DeployedFilters, FilterAttachment, FullGroup, FullTopic, UserInfo,
+    AclInfo, Attributes, DeployedFilters, FilterAttachment, SubscriptionGroupConfig, TopicConfig,
+    UserInfo,
 };
 
 use super::format::ClusterFile;
@@ -27,8 +28,8 @@ pub(super) struct ClusterState {
 pub(super) struct SetState {
     /// The address is empty if the set is down.
     pub(super) master: BrokerAddress,
-    pub(super) topics: BTreeMap<String, FullTopic>,
-    pub(super) groups: BTreeMap<String, FullGroup>,
+    pub(super) topics: BTreeMap<String, TopicConfig>,
+    pub(super) groups: BTreeMap<String, SubscriptionGroupConfig>,
     pub(super) filters: DeployedFilters,
     pub(super) access: AccessState,
     /// The upper limit for a topic's retention time (`reserve.time`). `None` if the broker has an archive, or its

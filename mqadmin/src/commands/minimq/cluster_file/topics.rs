@@ -1,9 +1,8 @@
 //! Plans the `topics` section, with the risks and the order configuration of each topic.
 
 use std::slice;
-use std::sync::Arc;
 
-use minimq_protocol::body::{Attributes, FullTopic};
+use minimq_protocol::body::{Attributes, TopicConfig};
 use minimq_protocol::internal::attributes::Owner;
 use minimq_protocol::internal::limits::check_topic;
 use minimq_protocol::name;
@@ -69,7 +68,7 @@ pub(super) async fn plan(
         let starting_config = before
             .or(existing_config)
             .cloned()
-            .unwrap_or_else(|| new_topic(name).into());
+            .unwrap_or_else(|| new_topic(name));
         let mut after = apply_entry(entry, &attributes, starting_config);
         check_retention(plan, set, name, &after);
         // If the topic is leaving this set, do not give it write queues here again, unless the file names the set and
@@ -78,13 +77,12 @@ pub(super) async fn plan(
         if let Some(before) =
             before.filter(|_| !is_explicitly_requested && state.is_topic_leaving(set, name))
         {
-            let queues = Arc::make_mut(&mut after.base);
-            queues.read_queue_nums = before.read_queue_nums;
-            queues.write_queue_nums = 0;
+            after.read_queue_nums = before.read_queue_nums;
+            after.write_queue_nums = 0;
         }
         has_new_queue_count |=
             before.map(|topic| topic.write_queue_nums) != Some(after.write_queue_nums);
-        planned_configs.insert(id_of(set), (*after.base).clone());
+        planned_configs.insert(id_of(set), after.clone());
         // Skip inactive sets, and sets that the topic is still leaving: the order configuration keeps their counts.
         if (after.write_queue_nums > 0 || !state.is_topic_leaving(set, name))
             && state.is_active(set)
@@ -120,7 +118,7 @@ pub(super) async fn plan(
     Ok(())
 }
 
-fn check_retention(plan: &mut Plan, set: &SetState, name: &str, after: &FullTopic) {
+fn check_retention(plan: &mut Plan, set: &SetState, name: &str, after: &TopicConfig) {
     if let Some(max) = set
         .max_retention_hours
         .filter(|max| reserve_hours(after) > Some(*max))
@@ -140,14 +138,14 @@ fn add_topic_change(
     set: &SetState,
     name: &str,
     entry: &Topic,
-    mut after: FullTopic,
+    mut after: TopicConfig,
 ) {
     let before = set.topics.get(name);
     let settings = of_topic(&after);
     // `settings` has all attributes, but the request needs only the changed ones, as `+key`.
-    after.extras.attributes = prefixed_changes(
-        before.and_then(|topic| topic.extras.attributes.as_ref()),
-        after.extras.attributes,
+    after.attributes = prefixed_changes(
+        before.and_then(|topic| topic.attributes.as_ref()),
+        after.attributes,
     );
     if let Err(error) = check_topic(&after) {
         plan.add_error(&path_of(name, entry, &[error.key()]), error);
@@ -214,18 +212,16 @@ fn validate_entry(plan: &mut Plan, sets: &[SetState], name: &str, entry: &Topic)
     }
 }
 
-fn apply_entry(entry: &Topic, attributes: &Attributes, mut topic: FullTopic) -> FullTopic {
+fn apply_entry(entry: &Topic, attributes: &Attributes, topic: TopicConfig) -> TopicConfig {
     let update = TopicUpdate {
         read_queues: entry.read_queue_nums.or(entry.queues),
         write_queues: entry.write_queue_nums.or(entry.queues),
         perm: entry.perm,
         ..TopicUpdate::default()
     };
-    let mut base = update.applied_to((*topic.base).clone());
-    base.topic_sys_flag = entry.topic_sys_flag.unwrap_or(base.topic_sys_flag);
-    topic.base = Arc::new(base);
+    let mut topic = update.applied_to(topic);
+    topic.topic_sys_flag = entry.topic_sys_flag.unwrap_or(topic.topic_sys_flag);
     topic
-        .extras
         .attributes
         .get_or_insert_default()
         .extend(attributes.clone());

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use clap::Args;
 use minimq_protocol::internal::catalog::entries::SetEntry;
+use minimq_protocol::internal::catalog::map::Version;
 use minimq_protocol::internal::standby::LogRange;
 use minimq_store::backup::Restoring;
 use minimq_store::internal::read_unfinished_log;
@@ -26,7 +27,7 @@ use super::users::Users;
 use crate::connection::context::Context;
 use crate::failure::{Failure, FailureKind};
 use crate::operations::catalog::edit_catalog;
-use crate::operations::catalog::fence::{Fence, set_fence};
+use crate::operations::catalog::fence::{Fence, set_fence, sets_behind_fence};
 use crate::output::report::{Report, warn};
 use crate::output::text;
 use crate::syntax::command::Outcome;
@@ -279,18 +280,31 @@ pub(crate) async fn promote(cx: &Context, args: &PromoteArgs) -> Outcome {
     }
     let mut follower = Follower::new(&folder, None)?;
     let taken_over = take_over(cx, &mut follower, &before_promotion).await;
+    let mut is_fenced = taken_over.is_ok();
     let (state, complete) = folder.read_complete()?;
     let (end, catalog) = (state.end, &before_promotion.catalog);
+    let how_to_resend = format!(
+        "Once this site runs, `mqadmin standby resend STORE --from {end}` sends it the messages that only a store of \
+         the first site has."
+    );
     let about_source = match &taken_over {
         Ok(()) => "The first site is fenced, and the copy has all its messages.".to_owned(),
         // A site that refuses the account is still running, so `--force` does not apply.
         Err(failure) if failure.is_denied() => return Err(Failure::Refused(failure.describe())),
-        Err(failure) if args.force => format!(
-            "The first site may be open ({}). Close it when it returns: `mqadmin cluster fence --wait --catalog \
-             {catalog}`, with its own addresses. `mqadmin storeDump STORE --from {end}` then shows the messages that \
-             only it has.",
-            failure.describe()
-        ),
+        Err(failure) if args.force => match fence_source(cx, &before_promotion).await {
+            Ok(()) => {
+                is_fenced = true;
+                format!(
+                    "The first site is fenced, but the rest was not copied ({}). {how_to_resend}",
+                    failure.describe()
+                )
+            }
+            Err(_) => format!(
+                "The first site may be open ({}). Close it when it returns: `mqadmin cluster fence --wait --catalog \
+                 {catalog}`, with its own addresses. {how_to_resend}",
+                failure.describe()
+            ),
+        },
         Err(failure) => {
             return Err(Failure::Refused(format!(
                 "nothing is promoted: {}. If the first site is lost, add --force, which gives up what it has stored \
@@ -302,7 +316,7 @@ pub(crate) async fn promote(cx: &Context, args: &PromoteArgs) -> Outcome {
     };
     folder.finish(&state)?;
     Ok(summary(&folder.root, &state, &complete)
-        .with_field("fenced", taken_over.is_ok().into())
+        .with_field("fenced", is_fenced.into())
         .line(about_source)
         .lines(how_to_start(&args.dir, &state.set))
         .line("If the set has an archive, run `mqbroker --restore-archive` before that start."))
@@ -315,11 +329,7 @@ async fn take_over(
     source: &Complete,
 ) -> Result<(), Failure> {
     with_retries(cx, async |cx| follower.round(cx).await).await?;
-    with_retries(cx, async |cx| {
-        let fenced = set_fence(cx, &source.cluster, Some(&source.catalog), Fence::Up).await;
-        Ok(fenced?)
-    })
-    .await?;
+    with_retries(cx, async |cx| Ok(put_up_fence(cx, source).await?)).await?;
     with_retries(cx, async |cx| match follower.round(cx).await? {
         LogRange {
             is_fenced: true, ..
@@ -327,6 +337,23 @@ async fn take_over(
         _ => Err(Failure::Refused("the master has not applied the fence".to_owned()).into()),
     })
     .await
+}
+
+async fn put_up_fence(cx: &Context, source: &Complete) -> Result<Version, Failure> {
+    set_fence(cx, &source.cluster, Some(&source.catalog), Fence::Up).await
+}
+
+/// Fences a source that the copy cannot follow. It makes one attempt, because the source is probably lost.
+async fn fence_source(cx: &Context, source: &Complete) -> Result<(), Failure> {
+    let cx = cx.reconnect().await?;
+    let version = put_up_fence(&cx, source).await?;
+    match sets_behind_fence(&cx, &source.cluster, &version)
+        .await?
+        .pop()
+    {
+        Some(why) => Err(Failure::Refused(why)),
+        None => Ok(()),
+    }
 }
 
 async fn with_retries<T>(

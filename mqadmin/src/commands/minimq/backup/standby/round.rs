@@ -11,6 +11,7 @@ use minimq_protocol::code::request;
 use minimq_protocol::internal::standby::{LogRange, RANGE_FIELD, StandbyReport};
 use minimq_store::backup::Restoring;
 use minimq_store::internal::{read_unfinished_log, sync_restore};
+use minimq_store::io::{Disk, RealDisk};
 
 use super::super::MAX_CONCURRENT_PARTS;
 use super::super::folder::Lock;
@@ -21,7 +22,7 @@ use super::super::source::{Source, end_of_first_part};
 use super::super::users::Users;
 use super::state::{Complete, StandbyFolder, State};
 use crate::connection::context::Context;
-use crate::failure::Failure;
+use crate::failure::{Failure, cannot};
 use crate::output::report::warn;
 use crate::output::text;
 
@@ -121,12 +122,11 @@ impl<'f> Follower<'f> {
             let users = Users::fetch(cx, &source.addr, range.time).await?;
             users.write_to_store(&self.folder.root)?;
         }
+        self.make_room(&mut open, &range)?;
         self.copy(&source, &mut open, range.end).await?;
-        // Move the copy's start past the log files that the source has deleted, but only after copying. Before deleting
-        // files, the source appends a snapshot and the files' pending timers to its log. The copy needs those records.
-        if range.first > open.state.first {
-            (open.state.first, open.state.start_list) = (range.first, open.state.newest_list);
-        }
+        // Only now: before deleting files, the source appends a snapshot and the files' pending timers to its log. The
+        // copy needs those records.
+        open.state.start_at(range.first);
         open.state.complete = Some(Complete {
             time: range.time,
             cluster: range.cluster.clone(),
@@ -172,6 +172,38 @@ impl<'f> Follower<'f> {
             log,
             last_range: None,
         })
+    }
+
+    /// Deletes the files that the source has deleted, if the new ones fit on the disk only without them. The copy is
+    /// then incomplete until it has caught up, but otherwise it never would.
+    fn make_room(&self, open: &mut OpenCopy, range: &LogRange) -> Result<(), Failure> {
+        let (root, state) = (&self.folder.root, &mut open.state);
+        let obsolete_bytes = (range.first - state.first).max(0).unsigned_abs();
+        if obsolete_bytes == 0 {
+            return Ok(());
+        }
+        let end_of_file = |offset: i64| {
+            offset
+                .unsigned_abs()
+                .next_multiple_of(state.file_size.unsigned_abs())
+        };
+        let needed = end_of_file(range.end) - end_of_file(state.end);
+        let space = RealDisk
+            .space(root)
+            .map_err(cannot("read", root.display()))?;
+        if needed <= space.usable || needed > space.usable + obsolete_bytes {
+            return Ok(());
+        }
+        warn(&format!(
+            "warning: the disk is too small for the old and the new log files, so the old ones are deleted first. {} \
+             cannot be promoted until it has caught up",
+            root.display()
+        ));
+        state.complete = None;
+        state.start_at(range.first);
+        self.folder.save(state)?;
+        open.log = self.folder.resume(state)?;
+        Ok(())
     }
 
     /// Returns why the source's log does not continue the copy, or `None` if it does.

@@ -36,8 +36,8 @@ pub(super) struct State {
     pub(super) start_list: u32,
     /// The checksum of the newest queue list, which has the deletions of topics.
     pub(super) newest_list: u32,
-    /// `None` until the copy first reaches the end of the source's log. Until then the copy may lack the broker's
-    /// settings.
+    /// `None` until the copy reaches the end of the source's log: at first, and after it has deleted files to make
+    /// room. Until then the copy may lack the broker's settings.
     pub(super) complete: Option<Complete>,
 }
 
@@ -63,6 +63,13 @@ impl State {
             start_list: list_checksum,
             newest_list: list_checksum,
             complete: None,
+        }
+    }
+
+    /// Gives up the log files before `first`, which the source has deleted.
+    pub(super) fn start_at(&mut self, first: i64) {
+        if first > self.first {
+            (self.first, self.start_list) = (first, self.newest_list);
         }
     }
 
@@ -141,7 +148,7 @@ impl StandbyFolder {
         })?;
         let complete = state.complete.clone().ok_or_else(|| {
             Failure::Refused(format!(
-                "{root} has never caught up with its source, and may lack topics and offsets: let `mqadmin standby \
+                "{root} has not caught up with its source, and may lack topics and offsets: let `mqadmin standby \
                  follow` go on, or restore a backup"
             ))
         })?;
