@@ -26,25 +26,38 @@ final class ClassicLoad implements Load.Client, SendCallback {
     private ClassicLoad(Load load, String topic, Load.Meter meter) throws MQClientException {
         this.topic = topic;
         window = new Load.Window(load, meter);
-        String user = System.getProperty("user");
-        var signer = user == null ? null : new AclClientRPCHook(new SessionCredentials(user, System.getProperty("password")));
-        consumer = new DefaultMQPushConsumer(topic, signer);
+        consumer = consumer(load.address(), topic, topic);
         if (load.hasConsumer()) {
-            consumer.setNamesrvAddr(load.address());
-            consumer.setUseTLS(user != null);
-            consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
-            consumer.subscribe(topic, "*");
             consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
                 messages.forEach(message -> meter.addConsumed(message.getBody()));
                 return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
             });
             consumer.start();
         }
-        producer = new DefaultMQProducer(topic, signer);
-        producer.setNamesrvAddr(load.address());
-        producer.setUseTLS(user != null);
-        producer.setSendMsgTimeout((int) Load.SEND_TIMEOUT.toMillis());
+        producer = new DefaultMQProducer(topic, signer());
+        configure(producer, load.address());
         producer.start();
+    }
+
+    /** Null without a user. */
+    static AclClientRPCHook signer() {
+        String user = System.getProperty("user");
+        return user == null ? null : new AclClientRPCHook(new SessionCredentials(user, System.getProperty("password")));
+    }
+
+    static void configure(DefaultMQProducer producer, String address) {
+        producer.setNamesrvAddr(address);
+        producer.setUseTLS(signer() != null);
+        producer.setSendMsgTimeout((int) Load.SEND_TIMEOUT.toMillis());
+    }
+
+    static DefaultMQPushConsumer consumer(String address, String topic, String group) throws MQClientException {
+        var consumer = new DefaultMQPushConsumer(group, signer());
+        consumer.setNamesrvAddr(address);
+        consumer.setUseTLS(signer() != null);
+        consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
+        consumer.subscribe(topic, "*");
+        return consumer;
     }
 
     @Override

@@ -1,4 +1,5 @@
 import java.io.Closeable;
+import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.Arrays;
@@ -12,11 +13,14 @@ import java.util.stream.LongStream;
 /**
  * The loads of replicas.py for systems with a Java client. Prints a line with the JSON of minimq-bench for each round.
  *
- * <p>Arguments: ADDRESS RATE ROUNDS WARM_UP_SECONDS SECONDS SERVER_PID... The rate 0 means as fast as possible, without a consumer.
+ * <p>Arguments: ADDRESS RATE ROUNDS JIT_SECONDS WARM_UP_SECONDS SECONDS SERVER_PID... The rate 0 means as fast as
+ * possible, without a consumer. Round 0 is an extra one of JIT_SECONDS, in which the JVMs compile their code.
  */
-record Load(String address, int rate, int rounds, Duration warmUp, Duration measured, List<ProcessHandle> servers) {
+record Load(
+    String address, int rate, int rounds, Duration jit, Duration warmUp, Duration measured, List<ProcessHandle> servers
+) {
     static final Duration SEND_TIMEOUT = Duration.ofMinutes(1);
-    private static final int BODY_BYTES = 1024;
+    static final int BODY_BYTES = 1024;
     /** A producer that has just started cannot keep its schedule. That backlog must not count as latency later. */
     private static final Duration MAX_WARM_UP_LAG = Duration.ofMillis(10);
 
@@ -89,8 +93,10 @@ record Load(String address, int rate, int rounds, Duration warmUp, Duration meas
 
     static Load parse(String[] arguments) {
         int[] numbers = Arrays.stream(arguments).skip(1).mapToInt(Integer::parseInt).toArray();
-        var servers = Arrays.stream(numbers).skip(4).mapToObj(pid -> ProcessHandle.of(pid).orElseThrow()).toList();
-        return new Load(arguments[0], numbers[0], numbers[1], Duration.ofSeconds(numbers[2]), Duration.ofSeconds(numbers[3]), servers);
+        var servers = Arrays.stream(numbers).skip(5).mapToObj(pid -> ProcessHandle.of(pid).orElseThrow()).toList();
+        return new Load(
+            arguments[0], numbers[0], numbers[1],
+            Duration.ofSeconds(numbers[2]), Duration.ofSeconds(numbers[3]), Duration.ofSeconds(numbers[4]), servers);
     }
 
     static void fail(Throwable error) {
@@ -104,16 +110,26 @@ record Load(String address, int rate, int rounds, Duration warmUp, Duration meas
 
     void run(ClientFactory clients) throws Exception {
         Thread.setDefaultUncaughtExceptionHandler((thread, error) -> fail(error));
-        for (int round = 0; round < rounds; round++) {
-            // No round pays for writing the pages of the one before.
-            new ProcessBuilder("sync").start().waitFor();
+        for (int round = 0; round <= rounds; round++) {
+            syncDisks();
             var meter = new Meter();
             try (var client = clients.open(this, "Bench-" + rate + "-" + round, meter)) {
-                measure(client, meter);
+                if (hasConsumer()) {
+                    awaitConsumer(client, meter);
+                }
+                produce(client, round == 0 ? jit : warmUp, MAX_WARM_UP_LAG);
+                if (round > 0) {
+                    measure(client, meter);
+                }
             }
         }
         // RocketMQ's clients leave threads behind.
         System.exit(0);
+    }
+
+    /** No round pays for writing the pages of what came before it. */
+    static void syncDisks() throws IOException, InterruptedException {
+        new ProcessBuilder("sync").start().waitFor();
     }
 
     /** RocketMQ's classic consumer may get its queues only at its first periodic rebalance, after 20 s. */
@@ -129,10 +145,6 @@ record Load(String address, int rate, int rounds, Duration warmUp, Duration meas
     }
 
     private void measure(Client client, Meter meter) throws Exception {
-        if (hasConsumer()) {
-            awaitConsumer(client, meter);
-        }
-        produce(client, warmUp, MAX_WARM_UP_LAG);
         double cpuBefore = cpuSeconds();
         meter.takeCounts();
         long start = System.nanoTime();
@@ -142,7 +154,10 @@ record Load(String address, int rate, int rounds, Duration warmUp, Duration meas
         double cpu = cpuSeconds() - cpuBefore;
 
         long[] latencies = counts.latencyNanos().sorted().toArray();
-        long messages = hasConsumer() ? latencies.length : counts.confirmed();
+        printRound(hasConsumer() ? latencies.length : counts.confirmed(), seconds, cpu, latencies);
+    }
+
+    static void printRound(long messages, double seconds, double cpu, long... latencies) {
         if (messages == 0) {
             fail(new IllegalStateException("no message was counted in a round"));
         }
@@ -164,7 +179,7 @@ record Load(String address, int rate, int rounds, Duration warmUp, Duration meas
         }
     }
 
-    private double cpuSeconds() {
+    double cpuSeconds() {
         return servers.stream().mapToLong(server -> server.info().totalCpuDuration().orElseThrow().toMillis()).sum() / 1e3;
     }
 

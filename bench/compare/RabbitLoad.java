@@ -23,7 +23,7 @@ final class RabbitLoad implements Load.Client {
         Load.parse(arguments).run(RabbitLoad::new);
     }
 
-    private RabbitLoad(Load load, String queue, Load.Meter meter) throws IOException, TimeoutException {
+    RabbitLoad(Load load, String queue, Load.Meter meter) throws IOException, TimeoutException {
         this.queue = queue;
         window = new Load.Window(load, meter);
         producer = connect(load.address());
@@ -39,7 +39,8 @@ final class RabbitLoad implements Load.Client {
         }
     }
 
-    private Channel connect(String address) throws IOException, TimeoutException {
+    /** The connection closes with this client. */
+    Channel connect(String address) throws IOException, TimeoutException {
         var factory = new ConnectionFactory();
         factory.setAutomaticRecoveryEnabled(false);
         var connection = factory.newConnection(Address.parseAddresses(address));
@@ -52,6 +53,10 @@ final class RabbitLoad implements Load.Client {
         window.enter();
         unconfirmed.add(producer.getNextPublishSeqNo());
         producer.basicPublish("", queue, MessageProperties.MINIMAL_PERSISTENT_BASIC, body);
+    }
+
+    void awaitConfirms() throws InterruptedException, TimeoutException {
+        producer.waitForConfirms(Load.SEND_TIMEOUT.toMillis());
     }
 
     private void confirm(long tag, boolean includesEarlier) {

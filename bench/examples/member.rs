@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use minimq_client::{Client, Delivery, PullConsumer, PushConsumer};
+use minimq_client::{Client, Delivery, PullConsumer, PushConsumer, StartFrom};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
@@ -44,21 +44,28 @@ async fn poll(consumer: PullConsumer, got: Bodies) {
 async fn start(request: &Value) -> Result<Member> {
     let (kind, group) = (text(&request["kind"])?, text(&request["group"])?);
     let topics = request["topics"].as_array().context("no topics")?;
+    let tags = request["tags"].as_str().unwrap_or("*");
     let commit_every = Duration::from_millis(request["commit_ms"].as_u64().context("no period")?);
     let client = Client::connect(text(&request["namesrv"])?).await?;
     let got = Bodies::default();
     let consumer = if kind == "poll" {
-        let mut builder = client.pull_consumer(group).commit_every(commit_every);
+        let mut builder = client
+            .pull_consumer(group)
+            .start_from(StartFrom::End)
+            .commit_every(commit_every);
         for topic in topics {
-            builder = builder.subscribe(text(topic)?, "*");
+            builder = builder.subscribe(text(topic)?, tags);
         }
         let consumer = builder.start().await?;
         tokio::spawn(poll(consumer.clone(), got.clone()));
         Consumer::Pull(consumer)
     } else {
-        let mut builder = client.push_consumer(group).commit_every(commit_every);
+        let mut builder = client
+            .push_consumer(group)
+            .start_from(StartFrom::End)
+            .commit_every(commit_every);
         for topic in topics {
-            builder = builder.subscribe(text(topic)?, "*");
+            builder = builder.subscribe(text(topic)?, tags);
         }
         let got = got.clone();
         let handler = move |message| note(got.clone(), message);

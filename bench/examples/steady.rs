@@ -4,7 +4,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use minimq_client::{Client, Credentials, Message, Outcome, SendStatus};
+use minimq_client::{Client, Credentials, Message, Outcome};
 
 fn note(what: &str) {
     println!(
@@ -40,7 +40,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         tokio::time::sleep(Duration::from_millis(50)).await;
         let message = Message::new(topic, format!("ours{number}")).property("price", "20");
         match producer.send(message).await {
-            Ok(receipt) if receipt.status == SendStatus::Stored => {
+            Ok(_) => {
                 note("sending");
                 println!("acked ours{number}");
             }

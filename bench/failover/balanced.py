@@ -61,7 +61,7 @@ class BalancedNodes(Nodes, ElectedSet):
     def start_balancer(self, edit: Callable[[str], str] = str) -> None:
         subprocess.run(["nft", "-f", ROOT / "conf/haproxy/resets.nft"], check=True)
         # Within the usual limit of 1024 open files.
-        text = (ROOT / "conf/haproxy/haproxy.cfg").read_text().replace("maxconn 4000", "maxconn 400")
+        text = (ROOT / "conf/haproxy/haproxy.cfg").read_text().replace("maxconn 4000", "maxconn 400").replace("# option nolinger", "option nolinger")
         for machine in MACHINES:
             text = text.replace(f"mq{machine}:", f"{address(machine)}:")
         configuration = self.machines.folder / "haproxy.cfg"

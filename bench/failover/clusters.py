@@ -84,13 +84,11 @@ class MiniMq(ElectedSet):
             brokerId=machine - 1,
             enableControllerMode="true",
             brokerRole="SYNC_MASTER",
-            minInSyncReplicas=2,
             metricsExporterType="PROM",
             metricsPromExporterHost=address(machine),
             storePathRootDir=folder / "store",
             mappedFileSizeCommitLog=16 << 20,
             diskSpaceWarningLevelRatio=100,
-            diskSpaceCleanForciblyRatio=100,
         )
         self.machines.start(machine, "names", self.programs / "mqnamesrv", *name_server)
         self.machines.start(machine, SERVER, self.programs / "mqbroker", *broker)

@@ -76,9 +76,9 @@ fn grpc_cpu(options: &CostsOptions) -> anyhow::Result<f64> {
     let folder = TempFolder(options.folder.join("name-server"));
     let name_server = start_beside(&options.broker, "mqnamesrv", folder, &[])?;
     let (broker, proxy) = start_embedded_proxy(&options.broker, &options.folder, name_server.addr)?;
-    proxy.prepare()?;
-    proxy.sends(options.messages)?;
+    proxy.create_topic()?;
+    proxy.cpu_of_sends(options.messages)?;
     wait_until_idle(&[broker.pid()])?;
-    let [_, cpu] = proxy.sends(options.messages)?;
+    let cpu = proxy.cpu_of_sends(options.messages)?;
     Ok(cpu)
 }

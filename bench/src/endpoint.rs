@@ -1,6 +1,7 @@
 //! A server's address, together with the TLS and the signatures that the server requires.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use minimq_protocol::Command;
 use minimq_remoting::{Credentials, RequestSigner};
@@ -11,7 +12,8 @@ use crate::peer::{BlockingClient, Peer, call_once};
 #[derive(Debug)]
 pub(crate) struct Endpoint {
     pub(crate) addr: SocketAddr,
-    pub(crate) tls: bool,
+    /// `None` for connections without TLS.
+    pub(crate) tls_ca: Option<PathBuf>,
     pub(crate) credentials: Option<Credentials>,
 }
 
@@ -20,16 +22,16 @@ impl Endpoint {
         let account = common.account.first_chunk();
         Self {
             addr: common.addr,
-            tls: common.tls,
+            tls_ca: common.tls_ca.clone(),
             credentials: account
                 .map(|[access_key, secret_key]| Credentials::new(access_key, secret_key)),
         }
     }
 
     pub(crate) fn connect(&self) -> anyhow::Result<Peer> {
-        match self.tls {
-            true => Peer::connect_with_tls(self.addr),
-            false => Peer::connect(self.addr),
+        match &self.tls_ca {
+            Some(ca) => Peer::connect_with_tls(self.addr, ca),
+            None => Peer::connect(self.addr),
         }
     }
 
@@ -47,9 +49,11 @@ impl Endpoint {
     /// Sends one request on a new connection. Fails unless the answer is a success.
     pub(crate) fn call(&self, request: Command) -> anyhow::Result<Command> {
         let request = self.signed(request);
-        match self.tls {
-            true => BlockingClient::connect_with_tls(self.addr)?.call_expecting_success(&request),
-            false => call_once(self.addr, &request),
+        match &self.tls_ca {
+            Some(ca) => {
+                BlockingClient::connect_with_tls(self.addr, ca)?.call_expecting_success(&request)
+            }
+            None => call_once(self.addr, &request),
         }
     }
 }

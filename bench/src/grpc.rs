@@ -1,4 +1,4 @@
-//! A minimal gRPC client for the proxy benchmark, written to use little CPU time. It implements just enough HTTP/2
+//! A minimal gRPC client for the benchmark `costs`, written to use little CPU time. It implements just enough HTTP/2
 //! (RFC 9113) for requests that fit into one frame, and does not decode response headers.
 
 use std::collections::HashMap;
@@ -139,11 +139,6 @@ impl Channel {
         );
         self.send_window -= 5 + request.len() as i64;
         stream
-    }
-
-    /// Whether response data has arrived on a stream that is still open.
-    pub(crate) fn has_answered(&self, stream: u32) -> bool {
-        self.responses.contains_key(&stream)
     }
 
     /// Reads one frame, first writing the queued output if the read buffer is empty. If the frame ends a call, returns

@@ -5,11 +5,10 @@ use std::io::{BufRead, BufReader, BufWriter, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use crate::measure::Meter;
-use crate::member::GroupMember;
 
 pub(crate) struct Nats {
     input: BufReader<TcpStream>,
@@ -89,14 +88,13 @@ impl Nats {
 
     /// Waits for the next requested message, and returns the timestamp in its first eight bytes.
     pub(crate) fn read_stamp(&mut self) -> anyhow::Result<u64> {
-        let is_message = self.read()?.is_some();
-        match self.payload.first_chunk() {
-            Some(stamp) if is_message => Ok(u64::from_be_bytes(*stamp)),
-            _ => bail!(
-                "NATS has ended the pull: {}",
-                String::from_utf8_lossy(&self.payload)
-            ),
-        }
+        self.read_delivery()?;
+        Ok(u64::from_be_bytes(
+            *self
+                .payload
+                .first_chunk()
+                .context("a message has no timestamp")?,
+        ))
     }
 
     /// Reads the next message into `payload`. Returns the reply subject of a delivered message, or `None` for an API
@@ -141,44 +139,35 @@ impl Nats {
         Ok(answer)
     }
 
-    /// Creates a file-backed stream, and publishes `count` messages of 1 KiB to it.
-    pub(crate) fn fill(addr: SocketAddr, stream: &str, count: u64) -> anyhow::Result<()> {
-        let mut nats = Self::connect(addr)?;
-        nats.call(
-            &format!("STREAM.CREATE.{stream}"),
-            &json!({ "name": stream, "subjects": [stream], "storage": "file" }),
-        )?;
-        for first in (0..count).step_by(256) {
-            let batch = first..count.min(first + 256);
-            batch.clone().try_for_each(|_| nats.publish(stream, 0))?;
-            batch.clone().try_for_each(|_| nats.read_confirmation())?;
-        }
-        Ok(())
+    /// Waits for the next requested message, and acknowledges it without waiting for an answer, as NATS's clients do.
+    pub(crate) fn acknowledge_next(&mut self) -> anyhow::Result<()> {
+        let reply = self.read_delivery()?;
+        Ok(write!(self.output, "PUB {reply} 0\r\n\r\n")?)
+    }
+
+    /// Reads the next requested message into `payload`, and returns its reply subject.
+    fn read_delivery(&mut self) -> anyhow::Result<String> {
+        let reply = self.read()?;
+        reply.with_context(|| {
+            format!(
+                "NATS has ended the pull: {}",
+                String::from_utf8_lossy(&self.payload)
+            )
+        })
     }
 
     /// Consumes `count` messages in pulls of 256, without acknowledgements.
     pub(crate) fn drain(&mut self, count: u64, meter: &mut Meter) -> anyhow::Result<()> {
         while meter.messages < count {
             let max_messages = (count - meter.messages).min(256) as i32;
-            let got = self.receive(max_messages, Duration::from_secs(10), false)?;
-            ensure!(got > 0, "only {} messages have arrived", meter.messages);
-            meter.messages += got;
+            self.request_messages(max_messages, Duration::from_secs(10))?;
+            (0..max_messages).try_for_each(|_| self.read_delivery().map(drop))?;
+            meter.messages += max_messages as u64;
         }
         Ok(())
     }
 
-    /// Connects to a durable consumer with explicit acknowledgements. Unacknowledged messages are redelivered after
-    /// `ack_wait`.
-    pub(crate) fn acking_consumer(
-        addr: SocketAddr,
-        stream: &str,
-        group: &str,
-        ack_wait: Duration,
-    ) -> anyhow::Result<Self> {
-        let config = json!({ "ack_policy": "explicit", "ack_wait": ack_wait.as_nanos() as u64, "max_ack_pending": -1 });
-        Self::consumer(addr, stream, group, config)
-    }
-
+    /// Creates a durable consumer unless it exists, and connects to it.
     pub(crate) fn consumer(
         addr: SocketAddr,
         stream: &str,
@@ -193,32 +182,5 @@ impl Nats {
         )?;
         nats.pull_subject = format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{group}");
         Ok(nats)
-    }
-}
-
-impl GroupMember for Nats {
-    fn receive(
-        &mut self,
-        max_messages: i32,
-        wait: Duration,
-        acknowledges: bool,
-    ) -> anyhow::Result<u64> {
-        self.request_messages(max_messages, wait)?;
-        let mut reply_subjects = Vec::new();
-        while reply_subjects.len() < max_messages as usize
-            && let Some(reply) = self.read()?
-        {
-            reply_subjects.push(reply);
-        }
-        // Publishing an empty message to a reply subject acknowledges its message.
-        for reply in reply_subjects.iter().filter(|_| acknowledges) {
-            write!(self.output, "PUB {reply} 0\r\n\r\n")?;
-        }
-        Ok(reply_subjects.len() as u64)
-    }
-
-    /// Only flushes the acknowledgements: JetStream does not answer them, so they may not be stored yet on return.
-    fn finish(&mut self) -> anyhow::Result<()> {
-        self.flush()
     }
 }

@@ -1,12 +1,12 @@
-//! Measures send throughput and end-to-end latency of a replicated NATS JetStream stream, for comparison with the
-//! `send` and `e2e` benchmarks on a mini-MQ master with slaves.
+//! Measures sends, the latency from end to end, and consumers on a replicated stream of NATS JetStream, for
+//! comparison with a mini-MQ master with slaves.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::jetstream::Nats;
 use crate::measure::{Meter, Report};
@@ -16,6 +16,10 @@ use crate::send::{Phases, Schedule};
 const STREAM: &str = "Bench";
 /// Matches the `e2e` benchmark with four connections.
 const IN_FLIGHT_AT_RATE: usize = 4096;
+/// How many jobs a worker has requested and not yet got. NATS's client for Go has 500, and also asks again at half.
+const PREFETCH: i32 = 2000;
+/// The default of 1,000 would hold the worker up. Without a limit, it could count jobs far ahead of the servers.
+const MAX_ACK_PENDING: u32 = 20_000;
 /// How long new servers may take to form their cluster.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -64,7 +68,7 @@ impl Stream {
             sending.join().expect("a load does not panic").and(consumed)
         })?;
         let report = meter.report("end to end");
-        self.delete_consumer().and(report)
+        self.delete_consumer(STREAM).and(report)
     }
 
     pub(crate) fn drain(&self) -> anyhow::Result<Report> {
@@ -77,7 +81,41 @@ impl Stream {
         let mut meter = Meter::new(self.pids.clone())?;
         consumer.drain(count, &mut meter)?;
         let report = meter.report("pull");
-        self.delete_consumer().and(report)
+        self.delete_consumer(STREAM).and(report)
+    }
+
+    pub(crate) fn append(&self, count: u64) -> anyhow::Result<()> {
+        let mut producer = Nats::connect(self.leader)?;
+        let window = count.min(IN_FLIGHT_AT_RATE as u64);
+        (0..window).try_for_each(|_| producer.publish(STREAM, 0))?;
+        for _ in window..count {
+            producer.read_confirmation()?;
+            producer.publish(STREAM, 0)?;
+        }
+        (0..window).try_for_each(|_| producer.read_confirmation())
+    }
+
+    /// Acknowledges each message of a new consumer, whose state has as many replicas as the stream.
+    pub(crate) fn work(&self, group: &str, backlog: u64) -> anyhow::Result<Report> {
+        let config = json!({ "ack_policy": "explicit", "max_ack_pending": MAX_ACK_PENDING });
+        let mut admin = Nats::consumer(self.leader, STREAM, group, config.clone())?;
+        // The consumer has a leader of its own, which delivers the messages.
+        let info = admin.call(&format!("CONSUMER.INFO.{STREAM}.{group}"), &json!({}))?;
+        let mut worker = Nats::consumer(leader_in(&info, self.leader)?, STREAM, group, config)?;
+        let expiry = self.seconds + BOOTSTRAP_TIMEOUT;
+        worker.request_messages(PREFETCH, expiry)?;
+        let (mut meter, started) = (Meter::new(self.pids.clone())?, Instant::now());
+        while meter.messages < backlog && started.elapsed() < self.seconds {
+            worker.acknowledge_next()?;
+            meter.messages += 1;
+            if meter.messages.is_multiple_of(PREFETCH as u64 / 2) {
+                worker.request_messages(PREFETCH / 2, expiry)?;
+                worker.flush()?;
+            }
+        }
+        let report = meter.report("consume");
+        drop(worker);
+        self.delete_consumer(group).and(report)
     }
 
     /// Creates the cheapest consumer: it acknowledges nothing, and its state is not replicated.
@@ -92,8 +130,8 @@ impl Stream {
     }
 
     /// Deletes the consumer, so that the next load does not resume at its position.
-    fn delete_consumer(&self) -> anyhow::Result<()> {
-        let subject = format!("CONSUMER.DELETE.{STREAM}.{STREAM}");
+    fn delete_consumer(&self, name: &str) -> anyhow::Result<()> {
+        let subject = format!("CONSUMER.DELETE.{STREAM}.{name}");
         Nats::connect(self.leader)?
             .call(&subject, &json!({}))
             .map(drop)
@@ -111,14 +149,17 @@ pub(crate) fn create_stream(servers: &[SocketAddr]) -> anyhow::Result<SocketAddr
             Err(_) => std::thread::sleep(Duration::from_millis(200)),
         }
     };
-    // NATS reports the leader by name. The benchmark requires each server to be named after its port.
-    let leader = &stream["cluster"]["leader"];
+    leader_in(&stream, servers[0])
+}
+
+/// The leader in the description of a stream or a consumer. NATS reports it by name, so each server must be named
+/// after its port, and share its host with `any_server`.
+fn leader_in(info: &Value, any_server: SocketAddr) -> anyhow::Result<SocketAddr> {
+    let leader = &info["cluster"]["leader"];
     let port = leader.as_str().and_then(|name| name.parse().ok());
-    let found = servers
-        .iter()
-        .copied()
-        .find(|server| Some(server.port()) == port);
-    found.with_context(|| format!("the leader is {leader}: name each server after its port"))
+    let port =
+        port.with_context(|| format!("the leader is {leader}: name each server after its port"))?;
+    Ok(SocketAddr::new(any_server.ip(), port))
 }
 
 /// Publishes `rate` messages a second until `has_ended` is set. Each body begins with its scheduled send time, in

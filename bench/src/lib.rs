@@ -6,14 +6,14 @@
 //! - `send`, `pull`, `e2e` and `cold`: the basic workloads, called loads. `suite` runs them all and prints a table.
 //! - `costs`: what many queues, many connections and gRPC cost. `builds` compares two builds of the broker.
 //! - `nodes`: three default nodes beside three JetStream servers, also on slow disks, and a large cluster.
-//! - `archive`, `catalog`, `dedup`, `filter`, `proxy`, `quotas`, `receive`,
-//!   `replication` and `timers`: benchmarks of single features.
-//! - `jetstream`, `jetstream_set` and `bare_grpc`: comparisons with NATS JetStream and with a minimal gRPC server.
+//! - `features`: each feature through each interface. `interfaces` drives the real clients.
+//! - `archive`, `catalog`, `dedup`, `filter`, `quotas` and `replication`: benchmarks of single features.
+//! - `jetstream` and `jetstream_set`: comparisons with NATS JetStream.
 //! - `numbered` and `ordered`: clients for the deduplication and scaling test scripts.
 //! - `measure`, `ratios` and `output`: collecting, comparing and printing results.
 //! - Helpers: `frames` (pre-encoded requests), `peer` (non-blocking connections), `endpoint` (TLS and signatures),
-//!   `grpc` (a minimal client), `member` (a common consumer interface), `noise` (random bodies) and `topic` (topic
-//!   creation).
+//!   `grpc` (a minimal client), `proxy` and `receive` (loads of `costs` and `builds`), `access` (a running cluster),
+//!   `noise` and `bodies` (message bodies) and `topic` (topic creation).
 //!
 //! The generator shares the machine with the server that it measures, so it must use little processor time: it has one
 //! thread, allocates nothing for a message, and parses answers only as far as necessary.
@@ -24,10 +24,10 @@
 //! - A comparison has two *sides*: 0 is the workload, and 1 is its baseline.
 #![forbid(unsafe_code)]
 
+mod access;
 #[doc(hidden)]
 pub mod archive;
-#[doc(hidden)]
-pub mod bare_grpc;
+mod bodies;
 #[doc(hidden)]
 pub mod builds;
 #[doc(hidden)]
@@ -44,18 +44,19 @@ pub mod e2e;
 pub mod echo;
 mod endpoint;
 #[doc(hidden)]
+pub mod features;
+#[doc(hidden)]
 pub mod filter;
 #[doc(hidden)]
 pub mod frames;
 mod grpc;
-mod http;
+mod interfaces;
 mod jetstream;
 mod jetstream_set;
 #[cfg(test)]
 mod layers;
 #[doc(hidden)]
 pub mod measure;
-mod member;
 #[doc(hidden)]
 pub mod nodes;
 mod noise;
@@ -67,15 +68,13 @@ pub mod ordered;
 mod output;
 #[doc(hidden)]
 pub mod peer;
-#[doc(hidden)]
-pub mod proxy;
+mod proxy;
 #[doc(hidden)]
 pub mod pull;
 #[doc(hidden)]
 pub mod quotas;
 mod ratios;
-#[doc(hidden)]
-pub mod receive;
+mod receive;
 pub mod replication;
 #[doc(hidden)]
 pub mod send;
@@ -83,8 +82,6 @@ pub mod send;
 pub mod suite;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
-pub mod timers;
 mod topic;
 
 #[doc(hidden)]

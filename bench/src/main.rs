@@ -23,7 +23,6 @@ fn run(options: Options) -> anyhow::Result<()> {
             // The stop flag is never set: the server runs until the process is killed.
             return server.run(&AtomicBool::new(false));
         }
-        Mode::BareGrpc(server) => return minimq_bench::bare_grpc::run(&server),
         Mode::Archive(args) => return minimq_bench::archive::run(&args),
         Mode::Suite(suite) => return minimq_bench::suite::run(&suite),
         Mode::Builds(args) => return minimq_bench::builds::run(&args),
@@ -33,9 +32,7 @@ fn run(options: Options) -> anyhow::Result<()> {
         Mode::Ordered(args) => return minimq_bench::ordered::run(&args),
         Mode::Filter(args) => return filter::run(&args),
         Mode::Replication(args) => return replication::run(&args),
-        Mode::Timers(args) => return minimq_bench::timers::run(&args),
-        Mode::Receive(args) => return minimq_bench::receive::run(&args),
-        Mode::Proxy(args) => return minimq_bench::proxy::run(&args),
+        Mode::Features(args) => return minimq_bench::features::run(&args),
         Mode::Quotas(args) => return minimq_bench::quotas::run(&args),
         Mode::Costs(args) => return minimq_bench::costs::run(&args),
         Mode::Nodes(args) => return minimq_bench::nodes::run(&args),

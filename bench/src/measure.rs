@@ -83,6 +83,7 @@ impl Memory {
 #[derive(Debug)]
 pub struct Meter {
     pids: Vec<u32>,
+    generator_pid: u32,
     started: Instant,
     server_cpu_at_start: f64,
     written_bytes_at_start: u64,
@@ -98,13 +99,18 @@ pub struct Meter {
 impl Meter {
     /// `pids` are the server processes whose CPU time and memory are reported.
     pub fn new(pids: impl IntoIterator<Item = u32>) -> anyhow::Result<Self> {
-        let pids = Vec::from_iter(pids);
+        Self::with_generator(std::process::id(), Vec::from_iter(pids))
+    }
+
+    /// For a load that the process `generator_pid` makes.
+    pub(crate) fn with_generator(generator_pid: u32, pids: Vec<u32>) -> anyhow::Result<Self> {
         Ok(Self {
             started: Instant::now(),
             server_cpu_at_start: total_cpu_seconds(&pids)?,
             written_bytes_at_start: total_written_bytes(&pids),
             pids,
-            generator_cpu_at_start: cpu_seconds(std::process::id())?,
+            generator_pid,
+            generator_cpu_at_start: cpu_seconds(generator_pid)?,
             messages: 0,
             failures: 0,
             first_failure: None,
@@ -119,7 +125,7 @@ impl Meter {
         *self = Self {
             failures,
             first_failure: first,
-            ..Self::new(self.pids.clone())?
+            ..Self::with_generator(self.generator_pid, self.pids.clone())?
         };
         Ok(())
     }
@@ -138,7 +144,7 @@ impl Meter {
     pub fn report(self, workload: &'static str) -> anyhow::Result<Report> {
         let seconds = self.started.elapsed().as_secs_f64();
         let per_million = |cpu: f64| cpu * 1e6 / (self.messages.max(1)) as f64;
-        let generator_cpu = cpu_seconds(std::process::id())? - self.generator_cpu_at_start;
+        let generator_cpu = cpu_seconds(self.generator_pid)? - self.generator_cpu_at_start;
         let server = match self.pids.as_slice() {
             [] => None,
             pids => Some(ServerUsage {

@@ -6,6 +6,11 @@ use std::hash::{BuildHasher, RandomState};
 /// spread over eight queues that are compressed separately, each queue's share of one period must exceed that.
 const PERIOD: usize = 1 << 20;
 
+pub(crate) fn random_numbers() -> impl Iterator<Item = u64> {
+    let hasher = RandomState::new();
+    (0_u64..).map(move |number| hasher.hash_one(number))
+}
+
 #[derive(Debug)]
 pub(crate) struct RandomBodies {
     bytes: Vec<u8>,
@@ -15,8 +20,7 @@ pub(crate) struct RandomBodies {
 
 impl RandomBodies {
     pub(crate) fn new(body_len: usize) -> Self {
-        let hasher = RandomState::new();
-        let bytes = (0_u64..).flat_map(|number| hasher.hash_one(number).to_le_bytes());
+        let bytes = random_numbers().flat_map(u64::to_le_bytes);
         Self {
             bytes: bytes.take(PERIOD + body_len).collect(),
             body_len,

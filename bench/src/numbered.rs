@@ -8,12 +8,25 @@
 
 use std::time::Duration;
 
-use anyhow::ensure;
-use minimq_client::{Client, Message, SendStatus};
+use minimq_client::{Client, Message};
+use minimq_protocol::code::response;
 use tokio::task::JoinSet;
 
 use crate::options::NumberedOptions;
 use crate::output::print_line;
+
+/// The codes of a cluster in trouble, including those of a message that is stored but not confirmed.
+const RETRY_CODES: [i32; 9] = [
+    response::SYSTEM_ERROR,
+    response::SYSTEM_BUSY,
+    response::FLUSH_DISK_TIMEOUT,
+    response::SLAVE_NOT_AVAILABLE,
+    response::FLUSH_SLAVE_TIMEOUT,
+    response::SERVICE_NOT_AVAILABLE,
+    response::NO_PERMISSION,
+    response::TOPIC_NOT_EXIST,
+    response::FLOW_CONTROL,
+];
 
 pub fn run(options: &NumberedOptions) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -30,7 +43,7 @@ async fn send_ranges_from_stdin(options: &NumberedOptions) -> anyhow::Result<()>
         .timeout(Duration::from_secs(120))
         .attempt_timeout(Duration::from_secs(10))
         .retries(1000)
-        .retry_if_unconfirmed(true)
+        .retry_codes(RETRY_CODES)
         .build()
         .await?;
     let mut first = 0;
@@ -75,11 +88,7 @@ async fn send_both(
     let producer = &producer;
     let send = |message: Option<Message>| async move {
         if let Some(message) = message {
-            let receipt = producer.send(message).await?;
-            ensure!(
-                receipt.status == SendStatus::Stored,
-                "not confirmed: {receipt:?}"
-            );
+            producer.send(message).await?;
         }
         Ok(())
     };

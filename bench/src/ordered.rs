@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use minimq_client::{Client, Filter, Message, OrderedOutcome, SendStatus};
+use minimq_client::{Client, Filter, Message, OrderedOutcome};
 
 use crate::options::OrderedOptions;
 use crate::output::print_line;
@@ -41,17 +41,14 @@ async fn send_and_consume(options: &OrderedOptions) -> anyhow::Result<()> {
             }
         })
         .await?;
-    let producer = client.producer(GROUP).strict_order(true).build().await?;
+    let producer = client.producer(GROUP).build().await?;
     let stdin_reader = std::thread::spawn(|| std::io::stdin().lines().next());
     for count in (0..).take_while(|_| !stdin_reader.is_finished()) {
         let key = format!("{GROUP}-{}", count % KEY_COUNT);
         let body = format!("{key} {}", count / KEY_COUNT);
         // The key is the message group (not the consumer group): its messages are delivered in order.
         let send = || producer.send_in_group(&key, Message::new(&options.topic, body.clone()));
-        while !send()
-            .await
-            .is_ok_and(|receipt| receipt.status == SendStatus::Stored)
-        {
+        while send().await.is_err() {
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
         print_line(format_args!("sent {body}"))?;

@@ -3,6 +3,7 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -53,9 +54,8 @@ impl Peer {
         Self::new(connect_blocking(addr)?)
     }
 
-    /// Accepts any certificate.
-    pub(crate) fn connect_with_tls(addr: SocketAddr) -> anyhow::Result<Self> {
-        let (tls, stream) = tls_handshake(addr)?.into_parts();
+    pub(crate) fn connect_with_tls(addr: SocketAddr, ca: &Path) -> anyhow::Result<Self> {
+        let (tls, stream) = tls_handshake(addr, ca)?.into_parts();
         Ok(Self {
             tls: Some(tls),
             input: vec![0; MIN_TLS_READ_SPACE],
@@ -182,8 +182,8 @@ impl BlockingClient {
 }
 
 impl BlockingClient<TlsStream> {
-    pub(crate) fn connect_with_tls(addr: SocketAddr) -> anyhow::Result<Self> {
-        Ok(Self(std::io::BufReader::new(tls_handshake(addr)?)))
+    pub(crate) fn connect_with_tls(addr: SocketAddr, ca: &Path) -> anyhow::Result<Self> {
+        Ok(Self(std::io::BufReader::new(tls_handshake(addr, ca)?)))
     }
 }
 
@@ -233,10 +233,13 @@ pub(crate) fn connect_blocking(addr: SocketAddr) -> anyhow::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Accepts any certificate.
-pub(crate) fn tls_handshake(addr: SocketAddr) -> anyhow::Result<TlsStream> {
+pub(crate) fn tls_handshake(addr: SocketAddr, ca: &Path) -> anyhow::Result<TlsStream> {
     let mut stream = connect_blocking(addr)?;
-    let config = minimq_remoting::ClientTls::default().to_rustls()?;
+    let settings = minimq_remoting::ClientTls {
+        trust_cert_path: Some(ca.to_owned()),
+        ..Default::default()
+    };
+    let config = settings.to_rustls()?;
     let mut tls = rustls::ClientConnection::new(config, addr.ip().into())?;
     tls.complete_io(&mut stream).context("no TLS handshake")?;
     Ok(rustls::StreamOwned::new(tls, stream))

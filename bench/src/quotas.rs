@@ -16,8 +16,7 @@ use crate::output::print_line;
 use crate::peer::call_once;
 use crate::ratios::measure_alternately;
 use crate::send::{Schedule, Senders};
-use crate::suite::{Server, TempFolder, median_and_range};
-use crate::timers::parse_send_options;
+use crate::suite::{Server, TempFolder, median_and_range, parse_send_options};
 use crate::topic::create_topic;
 use crate::{pull, send};
 

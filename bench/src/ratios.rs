@@ -85,27 +85,6 @@ pub(crate) fn print_median_ratios<const N: usize>(
     Ok(())
 }
 
-/// Calls `measure(system, round)` for each system in each round, and returns the results by system. Round 0 is a
-/// warm-up, whose results are dropped. Before each measurement, waits until the server processes `pids` are idle.
-pub(crate) fn systems_in_turn<T>(
-    systems: usize,
-    rounds: u32,
-    pids: &[u32],
-    mut measure: impl FnMut(usize, u32) -> anyhow::Result<T>,
-) -> anyhow::Result<Vec<Vec<T>>> {
-    let mut results: Vec<Vec<T>> = (0..systems).map(|_| Vec::new()).collect();
-    for round in 0..=rounds {
-        for (system, system_results) in results.iter_mut().enumerate() {
-            wait_until_idle(pids)?;
-            let result = measure(system, round)?;
-            if round > 0 {
-                system_results.push(result);
-            }
-        }
-    }
-    Ok(results)
-}
-
 /// Waits up to 10 s until these processes use less than a fifth of a core. A JVM goes on compiling after its load has
 /// ended, and would slow the next system.
 pub(crate) fn wait_until_idle(pids: &[u32]) -> anyhow::Result<()> {
@@ -118,39 +97,6 @@ pub(crate) fn wait_until_idle(pids: &[u32]) -> anyhow::Result<()> {
         }
     }
     Ok(())
-}
-
-/// Prints the results of [`systems_in_turn`], and the ratios of the first system to each other one.
-pub(crate) fn print_systems<const N: usize>(
-    title: &str,
-    columns: [&str; N],
-    names: &[&str],
-    results: &[Vec<[f64; N]>],
-) -> anyhow::Result<()> {
-    print_row(title, columns.map(str::to_owned))?;
-    print_line(format_args!("{}|", "|---".repeat(N + 1)))?;
-    for (name, rounds) in names.iter().zip(results) {
-        let cell =
-            |column: usize| median_and_range(rounds.iter().map(|round| round[column]).collect(), 1);
-        print_row::<N>(name, std::array::from_fn(cell))?;
-    }
-    (1..names.len()).try_for_each(|other| print_ratios(names, results, 0, other))
-}
-
-/// Prints a row with the ratios of one system to another, round by round.
-pub(crate) fn print_ratios<const N: usize>(
-    names: &[&str],
-    results: &[Vec<[f64; N]>],
-    system: usize,
-    baseline: usize,
-) -> anyhow::Result<()> {
-    let cell = |column: usize| {
-        let pairs = results[system].iter().zip(&results[baseline]);
-        let ratios = pairs.map(|(value, other)| value[column] / other[column]);
-        median_and_range(ratios.collect(), 2)
-    };
-    let name = format!("{} / {}", names[system], names[baseline]);
-    print_row::<N>(&name, std::array::from_fn(cell))
 }
 
 pub(crate) fn print_row<const N: usize>(name: &str, cells: [String; N]) -> anyhow::Result<()> {

@@ -15,7 +15,7 @@ use clap::Parser;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::measure::{Memory, Report};
-use crate::options::{Mode, Options, SuiteOptions};
+use crate::options::{Mode, Options, SendOptions, SuiteOptions};
 use crate::output::print_line;
 use crate::{cold, e2e, pull, send};
 
@@ -88,11 +88,8 @@ const ROWS: [Row; 13] = [
     },
 ];
 
-/// Keys with which a broker takes sends on a disk that is nearly full.
-pub(crate) const NO_DISK_LIMITS: [&str; 2] = [
-    "diskSpaceWarningLevelRatio=100",
-    "diskSpaceCleanForciblyRatio=100",
-];
+/// The key with which a broker takes sends on a disk that is nearly full.
+pub(crate) const NO_DISK_LIMIT: &str = "diskSpaceWarningLevelRatio=100";
 
 /// Repeats an attempt until it succeeds, for two minutes at most.
 pub(crate) fn wait_for<T>(
@@ -276,7 +273,7 @@ impl Server {
         ] {
             command.args(["--set", pair]);
         }
-        for pair in NO_DISK_LIMITS.iter().chain(settings) {
+        for pair in [NO_DISK_LIMIT].iter().chain(settings) {
             command.args(["--set", pair]);
         }
         Ok(command)
@@ -318,6 +315,18 @@ fn run_row(
         _ => line,
     };
     Ok(run_command_line(&line, store)?.0)
+}
+
+/// The options of `minimq-bench send` with the arguments in `line`.
+pub(crate) fn parse_send_options(addr: SocketAddr, line: &str) -> anyhow::Result<SendOptions> {
+    let line = format!("minimq-bench send {line} --addr {addr}");
+    match Options::try_parse_from(line.split_whitespace())
+        .with_context(|| line.clone())?
+        .mode
+    {
+        Mode::Send(load) => Ok(load),
+        _ => bail!("{line}: no send"),
+    }
 }
 
 /// Runs a `minimq-bench` command line in this process, and fails if a request fails. Returns the report and the number

@@ -1,15 +1,21 @@
 //! Every mode for a moment against a broker in this process, and against the yardstick, the server `append-echo`.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use minimq_test_servers::LocalBroker;
 use minimq_testkit::Keys;
 
+use crate::access::Access;
+use crate::bodies::Bodies;
 use crate::echo::AppendEcho;
+use crate::features::Trials;
+use crate::interfaces::{Driver, Http, RustClient};
 use crate::measure::Report;
-use crate::options::{Mode, Options};
+use crate::options::{Feature, Interface, Mode, Options};
 use crate::{cold, e2e, pull, send};
 
 /// Repeats a short run with a longer one if the machine was too busy for any answer.
@@ -86,7 +92,7 @@ async fn every_mode_loads_a_broker() {
                 "send --connections 3 --in-flight 4 --size 100",
                 "send --batch 8 --size 50 --topics 3 --topic Many",
                 "send --rate 200",
-                "send --tls --account BenchAccount bench-secret --size 20000",
+                "send --account BenchAccount bench-secret --size 20000",
                 "e2e --rate 200 --queues 2 --topic Timed --delay-ms 20",
                 "e2e --rate 200 --queues 2 --topic Waiting",
             ] {
@@ -119,18 +125,27 @@ async fn signed_requests_load_a_broker_that_enforces_tls_and_accounts() {
     let text =
         "accounts:\n  - accessKey: BenchAccount\n    secretKey: bench-secret\n    admin: true\n";
     std::fs::write(&accounts, text).unwrap();
+    let pem = folder.path().join("own.pem");
+    let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    std::fs::write(&pem, own.cert.pem() + &own.signing_key.serialize_pem()).unwrap();
     let keys = Keys::broker(&folder.path().join("store"))
         .with(["tls.server.mode=enforcing", "aclEnable=true"])
+        .set("tls.server.certPath", pem.display())
+        .set("tls.server.keyPath", pem.display())
         .set("aclFile", accounts.display());
     let mut broker = LocalBroker::start(keys).await;
     let addr = broker.addr();
     let loading = tokio::task::spawn_blocking(move || {
         for mode in [
             "send",
+            "send --size 20000",
             "pull --prefill 0",
             "e2e --rate 200 --queues 2 --topic Waiting",
         ] {
-            let line = format!("{mode} --tls --account BenchAccount bench-secret --addr {addr}");
+            let line = format!(
+                "{mode} --tls-ca {} --account BenchAccount bench-secret --addr {addr}",
+                pem.display()
+            );
             assert_sound(&line, &run(&line));
         }
     });
@@ -186,7 +201,7 @@ fn the_yardstick_takes_the_same_loads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_load_of_a_proxy_receives_what_it_has_sent() {
+async fn the_features_work_through_the_crate_and_the_proxy() {
     let folder = tempfile::tempdir().unwrap();
     let name_server = minimq_test_servers::name_server(&Keys::name_server(folder.path()));
     let named = |keys: Keys| keys.set("namesrvAddr", name_server.local_addr());
@@ -196,45 +211,42 @@ async fn the_load_of_a_proxy_receives_what_it_has_sent() {
     .await;
     let proxy = minimq_proxy::Proxy::start(&named(Keys::proxy()).config()).unwrap();
     let system = crate::proxy::System {
-        name: String::new(),
         proxy: proxy.local_addr(),
-        broker: Some(broker.addr()),
-        pids: vec![std::process::id()],
+        broker: broker.addr(),
+        pid: std::process::id(),
+    };
+    // No process is measured, because a trial first waits until its servers are idle, and other tests run in this one.
+    let access = Access {
+        name_server: name_server.local_addr(),
+        proxy: proxy.local_addr(),
+        login: None,
+        pids: Vec::new(),
     };
     let loading = tokio::task::spawn_blocking(move || {
-        system.prepare().unwrap();
-        [
-            system.round(800),
-            system.http_round(800, crate::http::Connections::Kept),
-            system.http_round(800, crate::http::Connections::Renewed),
-        ]
+        system.create_topic().unwrap();
+        system.cpu_of_sends(80).unwrap();
+        run_features(&access);
     });
-    for round in loading.await.unwrap() {
-        let [sends, _, receives, ..] = round.unwrap();
-        assert!(sends > 0.0 && receives > 0.0);
-    }
+    loading.await.unwrap();
     proxy.stop().await;
     broker.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_bare_server_answers_the_whole_load_of_a_proxy() {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let system = crate::proxy::System {
-        name: String::new(),
-        proxy: listener.local_addr().unwrap(),
-        broker: None,
-        pids: vec![std::process::id()],
-    };
-    tokio::spawn(crate::bare_grpc::serve(listener));
-    let loading = tokio::task::spawn_blocking(move || system.round(800));
-    let [sends, _, receives, _, lone] = loading.await.unwrap().unwrap();
-    assert!(sends > 0.0 && receives > 0.0 && lone > 0.0);
-}
-
-#[test]
-fn systems_take_turns_and_their_first_round_does_not_count() {
-    let mut turns = 0..;
-    let results = crate::ratios::systems_in_turn(2, 2, &[], |_, _| Ok(turns.next().unwrap()));
-    assert_eq!(results.unwrap(), [[2, 4], [3, 5]]);
+/// A trial fails unless its messages arrive. Filters are left out, because only `mqadmin` attaches them.
+fn run_features(access: &Access) {
+    let mut trials = Trials::new(access, Path::new("unused")).unwrap();
+    let bodies = Bodies::new("noise:2000".parse().unwrap()).unwrap();
+    let drivers: [(Interface, &mut dyn Driver); 2] = [
+        (Interface::Crate, &mut RustClient::connect(access).unwrap()),
+        (Interface::Http, &mut Http(access.clone())),
+    ];
+    for (interface, driver) in drivers {
+        for &feature in Feature::value_variants() {
+            if interface.has(feature) && feature != Feature::Filter {
+                let outcome = trials.run(driver, feature, &bodies, Duration::from_millis(5));
+                outcome
+                    .unwrap_or_else(|error| panic!("{feature:?} through {interface:?}: {error:#}"));
+            }
+        }
+    }
 }

@@ -34,7 +34,7 @@ pub(crate) fn create_topic(
 /// The requests that create many topics at a master.
 pub(crate) fn bulk_creation(topics: &[TopicConfig]) -> impl Iterator<Item = Command> {
     topics.chunks(TOPICS_PER_REQUEST).map(|chunk| {
-        let topics = chunk.iter().cloned().map(Into::into).collect();
+        let topics = chunk.to_vec();
         Command::request(request::UPDATE_AND_CREATE_TOPIC_LIST)
             .with_body(TopicsToSet { topics }.to_wire())
     })

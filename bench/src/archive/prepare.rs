@@ -11,7 +11,7 @@ use minimq_protocol::code::request;
 use crate::peer::call_once;
 use crate::replication::log_end;
 use crate::send;
-use crate::timers::parse_send_options;
+use crate::suite::parse_send_options;
 use crate::topic::create_topic;
 
 /// The name is the default of the `cold` benchmark.

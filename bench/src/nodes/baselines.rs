@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use super::jobs::JobLog;
 use super::launch::{Launcher, SERVERS, port_above, probe_http, wait_until_ready};
 use super::system::{Load, System, WARMUP, plain_options};
 use crate::jetstream_set::{Stream, create_stream};
 use crate::measure::Report;
 use crate::peer::connect_blocking;
+use crate::ratios::wait_until_idle;
 use crate::replication::BrokerSet;
 use crate::suite::Server;
 
@@ -108,6 +110,26 @@ impl JetStream {
             _launcher: launcher,
         })
     }
+
+    fn stream(&self, seconds: Duration) -> Stream {
+        Stream {
+            leader: self.leader,
+            pids: self.pids(),
+            warmup: WARMUP,
+            seconds,
+        }
+    }
+}
+
+impl JobLog for JetStream {
+    fn append(&mut self, count: u64) -> anyhow::Result<u64> {
+        self.stream(Duration::ZERO).append(count).map(|()| count)
+    }
+
+    fn work(&mut self, group: &str, backlog: u64, time: Duration) -> anyhow::Result<Report> {
+        wait_until_idle(&self.pids())?;
+        self.stream(time).work(group, backlog)
+    }
 }
 
 impl System for JetStream {
@@ -116,12 +138,7 @@ impl System for JetStream {
     }
 
     fn run(&self, load: Load, seconds: Duration) -> anyhow::Result<Report> {
-        let stream = Stream {
-            leader: self.leader,
-            pids: self.pids(),
-            warmup: WARMUP,
-            seconds,
-        };
+        let stream = self.stream(seconds);
         match load {
             Load::FullSpeed { in_flight } => stream.send(in_flight),
             Load::EndToEnd { rate } => stream.end_to_end(rate),

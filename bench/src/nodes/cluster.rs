@@ -13,18 +13,19 @@ use minimq_remoting::Credentials;
 
 use super::launch::{Launcher, port_above, probe_http, wait_until_ready};
 use super::system::{Load, System, plain_options};
+use crate::access::{Access, Login};
 use crate::endpoint::Endpoint;
 use crate::measure::Report;
 use crate::options::CommonOptions;
 use crate::peer::tls_handshake;
-use crate::suite::{NO_DISK_LIMITS, Server, wait_for};
+use crate::suite::{NO_DISK_LIMIT, Server, wait_for};
 use crate::topic::{master_in_route, route_request};
 
 const ADMIN: &str = "admin";
 /// The name of the broker set, and so of a topic that always exists.
 pub(super) const SET: &str = "broker-a";
 // Distances from a node's first port (docs/reference/nodes.md).
-const PROXY_PORT: u16 = 4;
+pub(super) const PROXY_PORT: u16 = 4;
 const BROKER_PORT: u16 = 10;
 const METRICS_PORT: u16 = 15;
 
@@ -74,7 +75,7 @@ impl Cluster {
             ]);
             command.arg("--key").arg(&key);
             command.arg("--data").arg(launcher.data_folder(addr));
-            command.args(NO_DISK_LIMITS.iter().flat_map(|pair| ["--set", pair]));
+            command.args(["--set", NO_DISK_LIMIT]);
             nodes.push(launcher.spawn(command, addr)?);
         }
         Ok(Self {
@@ -100,18 +101,20 @@ impl Cluster {
         port_above(self.nodes[0].addr, PROXY_PORT)
     }
 
-    /// What another program needs to use and to measure the cluster. The proxy is that of the master's node.
-    pub(super) fn access(&self) -> anyhow::Result<serde_json::Value> {
+    /// The name server and the proxy are those of the master's node.
+    pub(super) fn access(&self) -> anyhow::Result<Access> {
         let master = self.nodes[self.master_index()?].addr;
-        Ok(serde_json::json!({
-            "name_server": master,
-            "proxy": port_above(master, PROXY_PORT),
-            "user": ADMIN,
-            "password": self.password,
-            "credentials": self.key.with_extension("admin.yml"),
-            "authorities": self.key.with_extension("ca.pem"),
-            "pids": self.pids(),
-        }))
+        Ok(Access {
+            name_server: master,
+            proxy: port_above(master, PROXY_PORT),
+            login: Some(Login {
+                user: ADMIN.to_owned(),
+                password: self.password.clone(),
+                credentials: self.key.with_extension("admin.yml"),
+                authorities: self.ca(),
+            }),
+            pids: self.pids(),
+        })
     }
 
     /// A command of `mqadmin`, which reaches the cluster at `addr`.
@@ -124,26 +127,32 @@ impl Cluster {
         command
             .arg("--credentials")
             .arg(self.key.with_extension("admin.yml"));
-        command
-            .arg("--tls-ca")
-            .arg(self.key.with_extension("ca.pem"));
+        command.arg("--tls-ca").arg(self.ca());
         command
     }
 
+    pub(super) fn ca(&self) -> PathBuf {
+        self.key.with_extension("ca.pem")
+    }
+
     pub(super) fn wait_until_ready(&mut self) -> anyhow::Result<()> {
-        wait_until_ready(&mut self.nodes, probe_readiness)
+        let ca = self.ca();
+        wait_until_ready(&mut self.nodes, |node| probe_readiness(node, &ca))
     }
 
     /// Starts a killed node again, and waits until it is ready.
     pub(super) fn restart(&mut self, index: usize) -> anyhow::Result<()> {
         self.nodes[index].respawn()?;
-        wait_until_ready(&mut self.nodes[index..=index], probe_readiness)
+        let ca = self.ca();
+        wait_until_ready(&mut self.nodes[index..=index], |node| {
+            probe_readiness(node, &ca)
+        })
     }
 
     fn endpoint(&self, addr: SocketAddr) -> Endpoint {
         Endpoint {
             addr,
-            tls: true,
+            tls_ca: Some(self.ca()),
             credentials: Some(Credentials::new(ADMIN, &self.password)),
         }
     }
@@ -174,7 +183,7 @@ impl Cluster {
 
     pub(super) fn load_options(&self, seconds: Duration) -> anyhow::Result<CommonOptions> {
         Ok(CommonOptions {
-            tls: true,
+            tls_ca: Some(self.ca()),
             account: vec![ADMIN.to_owned(), self.password.clone()],
             ..plain_options(self.master()?.addr, self.pids(), seconds)
         })
@@ -217,8 +226,9 @@ impl System for Cluster {
     }
 }
 
-fn probe_readiness(node: SocketAddr) -> anyhow::Result<()> {
-    probe_http(tls_handshake(port_above(node, METRICS_PORT))?, "/readyz")
+fn probe_readiness(node: SocketAddr, ca: &Path) -> anyhow::Result<()> {
+    let stream = tls_handshake(port_above(node, METRICS_PORT), ca)?;
+    probe_http(stream, "/readyz")
 }
 
 /// Creates a cluster's key, and returns the password of its administrator.

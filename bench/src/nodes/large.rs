@@ -144,7 +144,7 @@ impl Bench<'_> {
     fn creation_cost(&self, prefix: &str) -> anyhow::Result<CreationCost> {
         let common = self.cluster.load_options(self.options.seconds)?;
         let (master, requests) = (Endpoint::of(&common), RequestFactory::of(&common));
-        let mut client = BlockingClient::connect_with_tls(master.addr)?;
+        let mut client = BlockingClient::connect_with_tls(master.addr, &self.cluster.ca())?;
         wait_until_idle(&common.pids)?;
         let cpu_before = total_cpu_seconds(&common.pids)?;
         let seconds = timed(|| {

@@ -1,11 +1,13 @@
 //! Benchmarks of what users deploy: three `minimq node` processes with their defaults, TLS and users.
 //!
 //! `parts`, `large` and `standby` are the measurements, and `table` prints them. They run the loads of `system` on the
-//! nodes of `cluster` and on the `baselines`, whose processes come from `launch`. `replicas` runs one round for
-//! `bench/compare/replicas.py`.
+//! nodes of `cluster` and on the `baselines`, whose processes come from `launch`. `replicas` and `jobs` run one load
+//! for `bench/compare/replicas.py`. `deployed` starts a cluster for real clients.
 
 mod baselines;
 mod cluster;
+mod deployed;
+mod jobs;
 mod large;
 mod launch;
 mod link;
@@ -15,6 +17,7 @@ mod standby;
 mod system;
 mod table;
 
+pub(crate) use self::deployed::Deployed;
 pub use self::replicas::{run as run_replicas, serve};
 use crate::options::{NodesOptions, NodesPart};
 

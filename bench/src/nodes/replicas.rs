@@ -1,56 +1,171 @@
-//! One round on one system, for the script that also measures Kafka and RabbitMQ.
+//! One load on one system, for the script that also measures Kafka and RabbitMQ.
 
-use anyhow::Context;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
 
 use super::baselines::{Flush, JetStream, PlainMembers};
 use super::cluster::Cluster;
+use super::deployed::Deployed;
+use super::jobs::{self, JobLog};
 use super::launch::{Launcher, Syncs};
 use super::system::{Load, System};
-use crate::options::{LaunchOptions, ReplicasOptions, ReplicatedSystem};
+use crate::bodies::Bodies;
+use crate::interfaces::{Driver, Limit, RustClient, Task};
+use crate::measure::Report;
+use crate::options::{
+    BodyKind, Deployment, Feature, LaunchOptions, ReplicasOptions, ReplicatedLoad, ReplicatedSystem,
+};
 use crate::output::print_line;
 use crate::ratios::wait_until_idle;
 
-/// Starts the servers, and prints a line of JSON for each of the two loads.
+const IN_FLIGHT: u32 = 256;
+/// 200 KB, as in the batches of Kafka's producer.
+const BATCH_SIZE: u64 = 195;
+/// Kafka's producer has five requests in flight to each of three brokers, with a batch for each partition there.
+const BATCHES_IN_FLIGHT: usize = 32;
+const TOPIC: &str = "Bench";
+
+/// Starts the servers, and prints a line of JSON for each round.
 pub fn run(options: &ReplicasOptions) -> anyhow::Result<()> {
-    let system = start(options.system, &options.launch)?;
-    let loads = [
-        (Load::FullSpeed { in_flight: 256 }, options.seconds),
-        (
-            Load::EndToEnd { rate: options.rate },
-            options.latency_seconds,
-        ),
-    ];
-    loads.into_iter().try_for_each(|(load, seconds)| {
-        wait_until_idle(&system.pids())?;
-        system.run(load, options.warmup)?;
-        system.run(load, seconds)?.print_and_check(true)
-    })
+    let launch = &options.launch;
+    let launcher = || Launcher::new(launch, 0, Syncs::Native);
+    let brokers = |flush| PlainMembers::start(&launch.programs, flush, launcher()?);
+    let reports = match options.system {
+        ReplicatedSystem::NodesRust => with_rust_client(options),
+        ReplicatedSystem::Nodes => {
+            with_generator(&Cluster::start(&launch.programs, launcher()?)?, options)
+        }
+        ReplicatedSystem::MinimqSync => with_generator(&brokers(Flush::Sync)?, options),
+        ReplicatedSystem::MinimqAsync => with_generator(&brokers(Flush::Async)?, options),
+        ReplicatedSystem::NatsSync => on_jetstream(Flush::Sync, launcher()?, options),
+        ReplicatedSystem::Nats => on_jetstream(Flush::Async, launcher()?, options),
+    };
+    reports?
+        .into_iter()
+        .try_for_each(|report| report.print_and_check(true))
 }
 
 /// Runs three nodes for the load generator of another program.
 pub fn serve(options: &LaunchOptions) -> anyhow::Result<()> {
-    let cluster = Cluster::start(&options.programs, Launcher::new(options, 0, Syncs::Native)?)?;
-    print_line(format_args!("{}", cluster.access()?))?;
+    let cluster = Deployed::start(Deployment::Nodes, options)?;
+    print_line(format_args!("{}", cluster.access.to_json()))?;
     std::io::copy(&mut std::io::stdin(), &mut std::io::sink())?;
     Ok(())
 }
 
-fn start(system: ReplicatedSystem, options: &LaunchOptions) -> anyhow::Result<Box<dyn System>> {
-    let launcher = Launcher::new(options, 0, Syncs::Native)?;
-    let programs = &options.programs;
-    let nats = || {
-        let program = options.nats.as_deref();
-        program.context("NATS needs its program: name nats-server with --nats")
+fn warm_rounds(
+    options: &ReplicasOptions,
+    pids: &[u32],
+    mut run: impl FnMut(Duration) -> anyhow::Result<Report>,
+) -> anyhow::Result<Vec<Report>> {
+    let round = |_| {
+        wait_until_idle(pids)?;
+        run(options.warmup)?;
+        run(options.seconds)
     };
-    Ok(match system {
-        ReplicatedSystem::Nodes => Box::new(Cluster::start(programs, launcher)?),
-        ReplicatedSystem::MinimqSync => {
-            Box::new(PlainMembers::start(programs, Flush::Sync, launcher)?)
+    (0..options.rounds).map(round).collect()
+}
+
+fn with_generator(system: &dyn System, options: &ReplicasOptions) -> anyhow::Result<Vec<Report>> {
+    let load = match options.load {
+        ReplicatedLoad::Sends => Load::FullSpeed {
+            in_flight: IN_FLIGHT,
+        },
+        ReplicatedLoad::Latency => Load::EndToEnd { rate: options.rate },
+        ReplicatedLoad::Batches | ReplicatedLoad::Jobs => {
+            bail!("this system does not have that load: take nodes-rust")
         }
-        ReplicatedSystem::MinimqAsync => {
-            Box::new(PlainMembers::start(programs, Flush::Async, launcher)?)
+    };
+    warm_rounds(options, &system.pids(), |time| system.run(load, time))
+}
+
+fn on_jetstream(
+    flush: Flush,
+    launcher: Launcher,
+    options: &ReplicasOptions,
+) -> anyhow::Result<Vec<Report>> {
+    let program = options.launch.nats.as_deref();
+    let program = program.context("NATS needs its program: name nats-server with --nats")?;
+    let mut nats = JetStream::start(program, flush, launcher)?;
+    match options.load {
+        ReplicatedLoad::Jobs => jobs::measure(&mut nats, options.rounds, options.seconds),
+        _ => with_generator(&nats, options),
+    }
+}
+
+fn with_rust_client(options: &ReplicasOptions) -> anyhow::Result<Vec<Report>> {
+    let cluster = Deployed::start(Deployment::Nodes, &options.launch)?;
+    let pids = &cluster.access.pids;
+    let mut application = Application {
+        client: RustClient::connect(&cluster.access)?,
+        bodies: Bodies::new(BodyKind::USUAL)?,
+        server_pids: pids.clone(),
+    };
+    application.client.create_topic(TOPIC)?;
+    match options.load {
+        ReplicatedLoad::Sends => {
+            warm_rounds(options, pids, |time| application.send(Limit::time(time)))
         }
-        ReplicatedSystem::NatsSync => Box::new(JetStream::start(nats()?, Flush::Sync, launcher)?),
-        ReplicatedSystem::Nats => Box::new(JetStream::start(nats()?, Flush::Async, launcher)?),
-    })
+        ReplicatedLoad::Batches => warm_rounds(options, pids, |time| {
+            application.send_batches(Limit::time(time))
+        }),
+        ReplicatedLoad::Jobs => jobs::measure(&mut application, options.rounds, options.seconds),
+        ReplicatedLoad::Latency => bail!("the Rust client does not have that load: take nodes"),
+    }
+}
+
+/// Our Rust client on one topic.
+struct Application {
+    client: RustClient,
+    bodies: Bodies,
+    server_pids: Vec<u32>,
+}
+
+impl Application {
+    fn send(&mut self, limit: Limit) -> anyhow::Result<Report> {
+        let task = self.task(Feature::Send, "senders", limit);
+        self.client.send(&Arc::new(task))
+    }
+
+    fn send_batches(&self, limit: Limit) -> anyhow::Result<Report> {
+        let task = Task {
+            senders: BATCHES_IN_FLIGHT,
+            ..self.task(Feature::Send, "senders", limit)
+        };
+        self.client.send_batches(&Arc::new(task), BATCH_SIZE)
+    }
+
+    fn task(&self, feature: Feature, group: &str, limit: Limit) -> Task {
+        Task {
+            feature,
+            topic: TOPIC.to_owned(),
+            group: group.to_owned(),
+            bodies: self.bodies.clone(),
+            limit,
+            senders: IN_FLIGHT as usize,
+            server_pids: self.server_pids.clone(),
+            progress: Default::default(),
+        }
+    }
+}
+
+impl JobLog for Application {
+    fn append(&mut self, count: u64) -> anyhow::Result<u64> {
+        Ok(self.send_batches(Limit::messages(count))?.messages)
+    }
+
+    fn work(&mut self, group: &str, backlog: u64, time: Duration) -> anyhow::Result<Report> {
+        wait_until_idle(&self.server_pids)?;
+        let task = self.task(
+            Feature::Receive,
+            group,
+            Limit {
+                messages: backlog,
+                time,
+            },
+        );
+        self.client.consume(&Arc::new(task))
+    }
 }

@@ -74,7 +74,7 @@ pub(super) fn plain_options(
         headers: Headers::Json,
         seconds,
         warmup: WARMUP,
-        tls: false,
+        tls_ca: None,
         account: Vec::new(),
         pids,
         json: false,

@@ -1,5 +1,6 @@
 //! The command line of `minimq-bench`. The doc comments on the clap types are its `--help` text.
 
+mod features;
 mod nodes;
 mod values;
 
@@ -10,8 +11,10 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use minimq_protocol::SerializeType;
 
+pub use self::features::FeaturesOptions;
+pub(crate) use self::features::{BodyKind, Content, Deployment, Feature, Interface, name_of};
 pub use self::nodes::{LaunchOptions, NodesOptions, ReplicasOptions};
-pub(crate) use self::nodes::{NodesPart, ReplicatedSystem};
+pub(crate) use self::nodes::{NodesPart, ReplicatedLoad, ReplicatedSystem};
 use self::values::{default_folder, seconds};
 
 /// Load for a broker, from one thread.
@@ -34,8 +37,6 @@ pub struct Options {
 pub enum Mode {
     /// Serves as the yardstick: appends the bodies of all requests to a file and answers each with a small frame.
     AppendEcho(EchoOptions),
-    /// Serves as the yardstick of the proxy: answers each gRPC call with a fixed reply.
-    BareGrpc(BareGrpcOptions),
     /// Sends messages, as many as are answered or at a fixed rate.
     Send(SendOptions),
     /// Fills queues and then pulls them empty.
@@ -61,12 +62,9 @@ pub enum Mode {
     /// Measures the archive: sends, reading from a folder and from S3, and the broker's memory and startup time as the
     /// archive grows.
     Archive(ArchiveOptions),
-    /// Measures timed messages: lateness, sends, a burst, and very many that wait.
-    Timers(TimersOptions),
-    /// Measures receiving and acknowledging single messages, also beside RocketMQ 5 and NATS JetStream.
-    Receive(ReceiveOptions),
-    /// Measures sends and receives through a proxy, by gRPC and HTTP, also beside that of RocketMQ 5.
-    Proxy(ProxyOptions),
+    /// Times each feature through the crate, HTTP, RocketMQ's Java clients and mqadmin, and prints the worst rows
+    /// first.
+    Features(FeaturesOptions),
     /// Measures quotas: how exact they are, an account beside one that floods, and what they cost.
     Quotas(QuotasOptions),
     /// Measures a large cluster with and without a catalog: the start of a new set, a failover, and sends.
@@ -75,8 +73,7 @@ pub enum Mode {
     Builds(BuildsOptions),
     /// Measures three default nodes with TLS and users, also beside three NATS JetStream servers.
     Nodes(NodesOptions),
-    /// Starts three replicas of one system, and prints a line of JSON for sends at full speed, and one for a fixed
-    /// rate.
+    /// Starts three replicas of one system, runs one load, and prints a line of JSON for each round.
     Replicas(ReplicasOptions),
     /// Starts three default nodes, prints a line of JSON with their addresses, and keeps them until the input ends.
     ServeNodes(LaunchOptions),
@@ -120,14 +117,6 @@ pub struct EchoOptions {
     /// Body length of the 32 messages every pull is answered with.
     #[arg(long, default_value_t = 1024)]
     pub record: usize,
-}
-
-/// Options of `bare-grpc`.
-#[derive(Debug, Args)]
-pub struct BareGrpcOptions {
-    /// The address to listen on. Port 0 means a free port.
-    #[arg(long, default_value = "127.0.0.1:0")]
-    pub(crate) listen: SocketAddr,
 }
 
 /// Options of `catalog`.
@@ -292,9 +281,9 @@ pub struct CommonOptions {
     /// Load before it that is not counted.
     #[arg(long, default_value = "1", value_parser = seconds)]
     pub warmup: Duration,
-    /// Connects with TLS, and accepts any certificate.
-    #[arg(long)]
-    pub tls: bool,
+    /// Connects with TLS, and trusts the CAs in this PEM file.
+    #[arg(long, value_name = "FILE")]
+    pub tls_ca: Option<PathBuf>,
     /// Signs the requests. The account must be allowed to create topics.
     #[arg(long, num_args = 2, value_names = ["ACCESS_KEY", "SECRET_KEY"])]
     pub account: Vec<String>,
@@ -543,81 +532,6 @@ pub struct ReplicationOptions {
     pub also: Vec<ExternalServer>,
 }
 
-/// Options of `timers`.
-#[derive(Debug, Clone, Args)]
-pub struct TimersOptions {
-    /// The program mqbroker.
-    #[arg(long)]
-    pub broker: PathBuf,
-    /// Where stores are made and removed again.
-    #[arg(long, default_value_os_t = default_folder())]
-    pub folder: PathBuf,
-    /// How often the table is measured.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
-    pub rounds: u32,
-    /// Length of each measured part; that for lateness is three times as long.
-    #[arg(long, default_value = "3", value_parser = seconds)]
-    pub seconds: Duration,
-    /// Timers that are due in the same millisecond.
-    #[arg(long, default_value_t = 1_000_000)]
-    pub burst: u64,
-    /// Timers that wait while memory and a start are measured.
-    #[arg(long, default_value_t = 10_000_000)]
-    pub waiting: u64,
-    /// Another broker that runs already, `name,address,pid`.
-    #[arg(long, value_parser = other_server)]
-    pub also: Option<ExternalServer>,
-}
-
-/// Options of `receive`.
-#[derive(Debug, Clone, Args)]
-pub struct ReceiveOptions {
-    /// The program mqbroker.
-    #[arg(long)]
-    pub broker: PathBuf,
-    /// Where stores are made and removed again.
-    #[arg(long, default_value_os_t = default_folder())]
-    pub folder: PathBuf,
-    /// How often the messages are received, each time by a new group. One more round warms up.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
-    pub rounds: u32,
-    /// Messages of 1 KiB.
-    #[arg(long, default_value_t = 400_000)]
-    pub messages: u64,
-    /// Messages in flight while memory and a start are measured.
-    #[arg(long, default_value_t = 1_000_000)]
-    pub in_flight: u64,
-    /// Another broker that runs already, `name,address,pid`.
-    #[arg(long, value_parser = other_server)]
-    pub also: Option<ExternalServer>,
-    /// A NATS server with JetStream and an empty store that runs already, `name,address,pid`.
-    #[arg(long, value_parser = other_server)]
-    pub nats: Option<ExternalServer>,
-}
-
-/// Options of `proxy`.
-#[derive(Debug, Clone, Args)]
-pub struct ProxyOptions {
-    /// The program mqbroker. mqnamesrv and mqproxy are taken from the same folder.
-    #[arg(long)]
-    pub broker: PathBuf,
-    /// Where stores are made and removed again.
-    #[arg(long, default_value_os_t = default_folder())]
-    pub folder: PathBuf,
-    /// How often each system sends and receives. One more round warms up.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
-    pub rounds: u32,
-    /// Messages of 1 KiB in each round.
-    #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(8..))]
-    pub messages: u64,
-    /// Another proxy that runs already, `name,address,pid`.
-    #[arg(long, value_parser = other_server, requires = "also_broker")]
-    pub also_proxy: Option<ExternalServer>,
-    /// Its only broker, which is called broker-a and has an empty store, `name,address,pid`.
-    #[arg(long, value_parser = other_server, requires = "also_proxy")]
-    pub also_broker: Option<ExternalServer>,
-}
-
 /// A server to compare with, which the user has already started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExternalServer {
@@ -675,6 +589,7 @@ mod tests {
             "minimq-bench send --seconds abc",
             "minimq-bench e2e --rate 0",
             "minimq-bench append-echo",
+            "minimq-bench features --programs . --bodies json:10",
             "minimq-bench production --broker mqbroker",
             "minimq-bench production lone start --broker mqbroker",
             "minimq-bench",

@@ -12,26 +12,42 @@ use super::values::{default_folder, seconds};
 pub struct ReplicasOptions {
     /// What to measure.
     pub(crate) system: ReplicatedSystem,
+    /// What it has to do.
+    pub(crate) load: ReplicatedLoad,
     #[command(flatten)]
     pub(crate) launch: LaunchOptions,
-    /// Length of the measured part at full speed.
+    /// Length of each measured part.
     #[arg(long, default_value = "30", value_parser = seconds)]
     pub(crate) seconds: Duration,
-    /// Length of the measured part with a consumer.
-    #[arg(long, default_value = "10", value_parser = seconds)]
-    pub(crate) latency_seconds: Duration,
-    /// Load before each measured part that is not counted.
+    /// Rounds on the same servers.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) rounds: u32,
+    /// Sends before each measured part that are not counted.
     #[arg(long, default_value = "2", value_parser = seconds)]
     pub(crate) warmup: Duration,
-    /// Messages a second in the load with a consumer.
+    /// Messages a second in the load `latency`.
     #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) rate: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ReplicatedLoad {
+    /// Single sends, with 256 in flight.
+    Sends,
+    /// Batches of 200 KB. Only for nodes-rust.
+    Batches,
+    /// An acknowledging consumer on a backlog. Only for nodes-rust and NATS.
+    Jobs,
+    /// Sends at a fixed rate to a consumer that waits. Not for nodes-rust.
+    Latency,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ReplicatedSystem {
     /// Default nodes: they sync, and have elections, TLS and users.
     Nodes,
+    /// Default nodes with our Rust client in place of the load generator.
+    NodesRust,
     /// Brokers with fixed roles and SYNC_FLUSH.
     MinimqSync,
     /// Brokers with fixed roles and ASYNC_FLUSH.
@@ -45,7 +61,7 @@ pub(crate) enum ReplicatedSystem {
 /// The programs of a benchmark with three servers, and where they run.
 #[derive(Debug, Args)]
 pub struct LaunchOptions {
-    /// The folder with the programs minimq and mqbroker.
+    /// The folder with the programs minimq, mqbroker and mqadmin.
     #[arg(long)]
     pub(crate) programs: PathBuf,
     /// The program nats-server. Its servers have neither TLS nor users.
@@ -54,7 +70,7 @@ pub struct LaunchOptions {
     /// Where stores are made and removed again.
     #[arg(long, default_value_os_t = default_folder())]
     pub(crate) folder: PathBuf,
-    /// The first of the free ports on loopback: 60 for `replicas`, and 180 for `nodes`.
+    /// The first of the free ports on loopback: 180 for `nodes`, and 60 for the other modes.
     #[arg(long, default_value_t = 21000, value_parser = clap::value_parser!(u16).range(1..=65000))]
     pub(crate) port: u16,
 }
