@@ -8,8 +8,9 @@ use std::process::{Command, Output};
 use crate::mqadmin::support::finish;
 
 /// Key, default (`?`: depends on the machine, or none), whether it is important, whether it has a meaning here.
-/// Unlike in 4.9.8, `enablePropertyFilter` is on by default, and `flushCommitLogThoroughInterval` is as short as
-/// `flushIntervalCommitLog`.
+/// Unlike in 4.9.8, `enablePropertyFilter` is on by default, `flushCommitLogThoroughInterval` is as short as
+/// `flushIntervalCommitLog`, and no default loses messages: `flushDiskType`, `cleanFileForciblyEnable`,
+/// `transactionCheckMax`.
 const KEYS: &str = include_str!("broker_keys.tsv");
 
 struct Key {
@@ -264,8 +265,13 @@ fn the_printed_keys_have_the_defaults_that_follow_from_elections() {
         words.extend(keys.iter().flat_map(|key| ["--set", key]));
         printed(&mqbroker(home.path(), &words))["haMaxTimeSlaveNotCatchup"].to_owned()
     };
-    assert_eq!(printed_lag(&[]), "2000");
-    assert_eq!(printed_lag(&["brokerRole=SYNC_MASTER"]), "3000");
+    assert_eq!(printed_lag(&[]), "1500");
+    assert_eq!(printed_lag(&["minInSyncReplicas=1"]), "2000");
+    assert_eq!(
+        printed_lag(&["minInSyncReplicas=1", "brokerRole=SYNC_MASTER"]),
+        "3000"
+    );
+    assert_eq!(printed_lag(&["brokerRole=ASYNC_MASTER"]), "3000");
     assert_eq!(printed_lag(&["haMaxTimeSlaveNotCatchup=4000"]), "4000");
     assert!(!home.path().join("store").exists());
 }

@@ -210,6 +210,33 @@ fn the_program_prints_its_addresses_and_stops_on_ctrl_c() {
     assert!(!log.contains("has no address left"), "{log}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_json_the_only_output_is_one_line_with_every_address() {
+    let mut command = Process::new(env!("CARGO_BIN_EXE_minimq"));
+    command.args("--memory --port 0 --json --replicas 2".split(' '));
+    let mut program = Program::spawn(command);
+    let told = crate::addresses_of(&mut program);
+    let text = |path| told.pointer(path).and_then(|value| value.as_str());
+    let client = minimq_client::Client::connect(text("/nameServer").unwrap()).await;
+    let sets = client.unwrap().admin().cluster_info().await.unwrap();
+    let members = &sets.broker_addr_table["broker-a"].broker_addrs;
+    assert_eq!(Some(&*members[&0]), text("/brokers/0"));
+    let console = text("/console").and_then(|url| url.split('/').nth(2));
+    for (address, is_built) in [
+        (text("/slaves/0"), true),
+        (text("/filterServers/0"), cfg!(feature = "filters")),
+        (text("/proxy"), cfg!(feature = "proxy")),
+        (console, cfg!(feature = "console")),
+    ] {
+        let listens = address.is_some_and(|address| std::net::TcpStream::connect(address).is_ok());
+        assert_eq!(listens, is_built, "{address:?} of {told}");
+    }
+    assert_eq!(told["metrics"], serde_json::json!([]));
+    assert!(std::path::Path::new(text("/data").unwrap()).is_dir());
+    program.stop();
+    assert_eq!(program.output().lines().count(), 1, "{}", program.output());
+}
+
 #[test]
 fn the_program_starts_slaves_and_prints_their_addresses() {
     let start = ["--memory", "--port", "0", "--filter-servers", "0"];

@@ -155,7 +155,7 @@ async fn with_a_client(id: &str, promise: &Promise, log: &Log) -> Option<String>
             let module = include_str!("../filtersrv/examples/sequence_id.wat");
             let consumer = subscribe(&client, "c", "T", Filter::wasm(module)).await;
             let text = log.until(promise).await;
-            consumer.shutdown().await;
+            _ = consumer.stop().await;
             text
         }
         "handler-error" => {
@@ -165,7 +165,7 @@ async fn with_a_client(id: &str, promise: &Promise, log: &Log) -> Option<String>
             let failing = consumer.run(|_| async { Err("no stock") }).await.unwrap();
             producer.send(Message::new("T", "x")).await.unwrap();
             let text = log.until(promise).await;
-            failing.shutdown().await;
+            _ = failing.stop().await;
             text
         }
         "mixed-group" => {
@@ -174,8 +174,8 @@ async fn with_a_client(id: &str, promise: &Promise, log: &Log) -> Option<String>
             let one = subscribe(&client, "c", "T", Filter::tags("a")).await;
             let two = subscribe(&other, "c", "T", Filter::tags("b")).await;
             let text = log.until(promise).await;
-            one.shutdown().await;
-            two.shutdown().await;
+            _ = one.stop().await;
+            _ = two.stop().await;
             text
         }
         _ => return None,

@@ -18,6 +18,7 @@ mod four_name_servers;
 mod kit;
 mod kit_layers;
 mod layers;
+mod listening;
 mod metrics;
 mod mqadmin;
 mod namesrv;
@@ -31,8 +32,14 @@ mod readme;
 mod released;
 mod released_managed;
 mod replication;
+mod safe_defaults;
 mod safe_start;
 mod whole;
+
+/// Waits until `minimq --json` is ready, and returns the addresses that it has printed.
+fn addresses_of(minimq: &mut minimq_testkit::Program) -> serde_json::Value {
+    serde_json::from_str(&minimq.wait_for_line("nameServer")).unwrap()
+}
 
 /// [`minimq::Cluster::builder`], once it is the calling test's turn to run servers.
 fn cluster_builder() -> minimq::ClusterBuilder {

@@ -77,6 +77,11 @@ impl Setup {
         ])
     }
 
+    /// Elected sets of two, in which either broker goes on alone.
+    pub(crate) fn elected_pairs(self) -> Self {
+        self.slaves(1).elections().keys(["minInSyncReplicas=1"])
+    }
+
     /// Brokers check users, and name servers the accounts of `plain_acl.yml`. Commands and requests are those of
     /// [`OPERATOR`].
     pub(crate) fn users(self) -> Self {

@@ -177,7 +177,7 @@ async fn consumers_with_uploaded_and_deployed_filters_use_their_own_quotas() {
         };
         let consumer = builder.run(count).await.unwrap();
         until_async(group, async || seen.load(Ordering::SeqCst) == wanted).await;
-        consumer.shutdown().await;
+        consumer.stop().await.unwrap();
     }
     let quotas = admin.quotas(lab.broker(0)).await.unwrap().quotas;
     // The quotas are those of the group `deployed`, the group `uploaded`, and the account that both use.

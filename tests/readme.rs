@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command as Process;
 use std::time::Duration;
 
-use minimq_client::{Client, Delivery, Filter, Message, StartFrom, TransactionState};
+use minimq_client::{Client, Delivery, Filter, Message, TransactionState};
 use minimq_common::acl::Permission;
 use minimq_common::acl::internal::{PlainRequirement, REQUIRED_RIGHTS, Requirement, Right};
 use minimq_testkit::wait::Within;
@@ -54,7 +54,7 @@ fn rust_and_java_blocks_are_those_that_are_run() {
     ]
     .map(|name| blocks(&page(&format!("docs/{name}.md")), "rust"))
     .concat();
-    assert_eq!(blocks_here.len(), 15);
+    assert_eq!(blocks_here.len(), 16);
     for block in blocks_here {
         // Only the address differs.
         let block = block.replace("\"127.0.0.1:9876\"", "name_server");
@@ -99,7 +99,6 @@ async fn consume(name_server: &str, folder: &Path) -> Result<(), Box<dyn std::er
         .push_consumer("my-consumers")
         .subscribe("Orders", Filter::tags("TagA || TagB"));
     let orders = orders
-        .start_from(StartFrom::Beginning)
         .run(|order| async move { println!("{}: {:?}", order.id(), order.body()) })
         .await?;
     orders.ready().await?;
@@ -117,7 +116,6 @@ async fn consume(name_server: &str, folder: &Path) -> Result<(), Box<dyn std::er
         .subscribe("Orders", filter);
     let (told, mut tells) = tokio::sync::mpsc::unbounded_channel();
     let bargains = bargains
-        .start_from(StartFrom::Beginning)
         .run(move |order| {
             let _ = told.send(order.body().clone());
             async {}
@@ -131,7 +129,7 @@ async fn consume(name_server: &str, folder: &Path) -> Result<(), Box<dyn std::er
             .await?;
     }
     assert_eq!(tells.recv().await.unwrap(), "50");
-    bargains.shutdown().await;
+    bargains.stop().await.unwrap();
     client.shutdown().await;
     Ok(())
 }
@@ -161,11 +159,11 @@ async fn the_rust_block_of_sql_filters_gets_only_the_match()
         let sale = Message::new("Sales", body).property("region", "EU");
         producer.send(sale.property("price", price)).await?;
     }
-    let filter = Filter::sql("region = 'EU' AND price <= 100.0");
+    let filter = Filter::sql("region = 'EU' AND price <= 100");
     let consumer = client
         .pull_consumer("eu-bargains")
         .subscribe("Sales", filter);
-    let consumer = consumer.start_from(StartFrom::Beginning).start().await?;
+    let consumer = consumer.start().await?;
     let sales = consumer.poll(Duration::from_secs(20)).await?;
     for sale in &sales {
         println!("{:?}", sale.body());
@@ -259,7 +257,6 @@ async fn the_handler_of_the_manual_gets_what_its_producer_sends()
     let billing = client
         .push_consumer("billing")
         .subscribe("Orders", Filter::tags("Paid"))
-        .start_from(StartFrom::Beginning)
         .run(bill)
         .await?;
     billing.ready().await?;
@@ -277,10 +274,7 @@ async fn the_receiver_of_the_manual_gets_a_message() -> Result<(), Box<dyn std::
     let cluster = minimq::Cluster::builder().start().await?;
     let client = Client::connect(cluster.name_server()).await?;
     let producer = client.producer("uploaders").build().await?;
-    let picture = || Message::new("Uploads", "picture");
-    producer.send(picture()).await?;
-    // The group is new, and may start behind any message that is sent before it.
-    let uploads = tokio::spawn(async move { while producer.send(picture()).await.is_ok() {} });
+    producer.send(Message::new("Uploads", "picture")).await?;
     let mut made = 0;
     let mut make_thumbnail = |_picture: &[u8]| {
         made += 1;
@@ -293,13 +287,51 @@ async fn the_receiver_of_the_manual_gets_a_message() -> Result<(), Box<dyn std::
         .await?;
     for message in receiver.receive(10, Duration::from_secs(20)).await? {
         match make_thumbnail(message.body()) {
-            Ok(()) => message.ack().await?,
+            Ok(()) => message.finish(),
             Err(_) => message.retry_after(Duration::from_secs(60)).await?,
         }
     }
-    uploads.abort();
-    assert!(made > 0);
+    receiver.stop().await?;
+    assert_eq!(made, 1);
     client.shutdown().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_loop_of_the_manual_finishes_its_job_at_the_stop()
+-> Result<(), Box<dyn std::error::Error>> {
+    let cluster = minimq::Cluster::builder().start().await?;
+    let client = Client::connect(cluster.name_server()).await?;
+    client.create_topic("Orders").await?;
+    let producer = client.producer("shop").build().await?;
+    let sent = producer.send(Message::new("Orders", "order")).await?;
+    let has_begun = tokio::sync::Notify::new();
+    let signal = has_begun.notified();
+    let export = async |_: &[u8]| {
+        has_begun.notify_one();
+        tokio::task::yield_now().await;
+    };
+    let exports = client
+        .pull_consumer("exports")
+        .subscribe("Orders", "*")
+        .start()
+        .await?;
+    let mut orders = exports.messages();
+    let work = async {
+        while let Some(order) = orders.next().await {
+            export(order.body()).await;
+            order.ack();
+        }
+    };
+    let ((), stopped) = tokio::join!(work, exports.run_until(signal));
+    stopped?;
+    assert_eq!(
+        client
+            .admin()
+            .consumer_offset("exports", &sent.queue)
+            .await?,
+        Some(1)
+    );
     Ok(())
 }
 

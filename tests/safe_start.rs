@@ -111,7 +111,7 @@ fn a_key_that_asks_for_safety_in_vain_stops_the_start_and_names_a_remedy() {
             "StatelessAuthorizationStrategy",
         ),
         (
-            "aclEnable=true authenticationEnabled=true",
+            "aclEnable=true authenticationEnabled=true authorizationEnabled=false",
             "authorizationEnabled=true",
         ),
         (
@@ -236,7 +236,7 @@ fn no_server_ignores_a_security_setting() {
             server(
                 FILTER_SERVER,
                 home.path(),
-                "authenticationEnabled=true authConfigPath=.",
+                "authenticationEnabled=true authorizationEnabled=false authConfigPath=.",
             )
         },
         &["authorizationEnabled=true"],
@@ -288,7 +288,7 @@ fn every_server_checks_its_file_and_calls_no_empty_one_good() {
                 "no.pem",
             ),
             (
-                "tls.enable=true tls.client.authServer=true",
+                "tls.enable=true tls.client.trustCertPath=no.pem",
                 "tls.client.trustCertPath",
             ),
         ] {
@@ -488,8 +488,8 @@ fn an_expired_certificate_is_named_and_is_trouble_where_certificates_are_checked
         );
     };
     write(&home.path().join("key.pem"), &key.serialize_pem());
-    let lines = "tls.server.certPath=cert.pem tls.server.keyPath=key.pem tls.server.trustCertPath=cert.pem \
-                 tls.client.authServer=true";
+    let lines =
+        "tls.server.certPath=cert.pem tls.server.keyPath=key.pem tls.server.trustCertPath=cert.pem";
     for program in [NAME_SERVER, BROKER, FILTER_SERVER] {
         certify(2001);
         let port = ports::free(1);
@@ -527,68 +527,119 @@ fn write_foreign_ca(path: &Path) {
 }
 
 #[test]
-fn published_secrets_and_an_unchecked_ca_are_warnings_in_log_and_health() {
+fn the_published_secrets_of_the_example_are_refused() {
     let home = tempfile::tempdir().unwrap();
     write(
         &home.path().join("plain_acl.yml"),
         include_str!("../conf/plain_acl.yml"),
     );
-    write_foreign_ca(&home.path().join("ca.pem"));
-    for program in [NAME_SERVER, BROKER, FILTER_SERVER, PROXY] {
-        let port = ports::free(1);
-        let mut lines = format!(
-            "tls.enable=true tls.client.trustCertPath=ca.pem metricsExporterType=PROM metricsPromExporterPort={port} \
-             mappedFileSizeCommitLog=65536"
+    for program in [NAME_SERVER, BROKER, FILTER_SERVER] {
+        let lines = "aclEnable=true mappedFileSizeCommitLog=65536";
+        assert_refused(
+            || server(program, home.path(), lines),
+            &["minimq-admin", "set a secret of your own"],
         );
-        let mut warnings = vec![("tls", "a trustCertPath names a CA")];
-        if program != PROXY {
-            lines += " aclEnable=true";
-            warnings.push(("access", "anyone can sign as minimq-admin and orders-app"));
-        }
-        let running = Program::spawn(server(program, home.path(), &lines));
-        let shows = |path, words: String| {
-            until(&words, || {
-                monitoring_page(port, path).is_some_and(|text| text.contains(&words))
-            });
-        };
-        for (kind, words) in warnings {
-            // A name server without elections opens no connections.
-            if (program, kind) != (NAME_SERVER, "tls") {
-                running.wait_for_output(words);
-            }
-            shows("readyz", format!("warning: {words}"));
-            shows(
-                "metrics",
-                format!(r#"problem_impact="warning",problem_kind="{kind}""#),
-            );
-        }
     }
 }
 
 #[test]
-fn the_tool_checks_servers_against_the_ca_that_it_is_given() {
+fn a_ca_whose_check_is_switched_off_is_a_warning_in_log_and_health() {
     let home = tempfile::tempdir().unwrap();
     write_foreign_ca(&home.path().join("ca.pem"));
-    let name_server = Program::start(server(NAME_SERVER, home.path(), ""));
-    let list_with = |keys: &str| {
-        write(
-            &home.path().join("tls.conf"),
-            &format!("tls.client.trustCertPath=ca.pem\n{keys}"),
+    for program in [NAME_SERVER, BROKER, FILTER_SERVER, PROXY] {
+        let port = ports::free(1);
+        let lines = format!(
+            "tls.enable=true tls.client.trustCertPath=ca.pem tls.client.authServer=false metricsExporterType=PROM \
+             metricsPromExporterPort={port} mappedFileSizeCommitLog=65536"
         );
+        let running = Program::spawn(server(program, home.path(), &lines));
+        let shows = |path, words: &str| {
+            until(words, || {
+                monitoring_page(port, path).is_some_and(|text| text.contains(words))
+            });
+        };
+        // A name server without elections opens no connections.
+        if program != NAME_SERVER {
+            running.wait_for_output("a trustCertPath names a CA");
+        }
+        shows("readyz", "warning: a trustCertPath names a CA");
+        shows("metrics", r#"problem_impact="warning",problem_kind="tls""#);
+    }
+}
+
+#[test]
+fn servers_are_checked_against_the_given_ca_or_else_the_system_s() {
+    let home = tempfile::tempdir().unwrap();
+    write_foreign_ca(&home.path().join("other.pem"));
+    let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let pem = own.cert.pem() + &own.signing_key.serialize_pem();
+    write(&home.path().join("own.pem"), &pem);
+    let keys = "tls.server.certPath=own.pem tls.server.keyPath=own.pem";
+    let name_server = Program::start(server(NAME_SERVER, home.path(), keys));
+    let by_ip = &name_server.address;
+    let by_name = &by_ip.replace("127.0.0.1", "localhost");
+    let tool = |variables: &str, line: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_mqadmin"));
-        command.env_clear().current_dir(home.path());
-        command.args([
-            "topicList",
-            "--tls-config",
-            "tls.conf",
-            "-n",
-            &name_server.address,
-        ]);
+        command.env_clear().env("HOME", home.path());
+        command.envs(variables.split(' ').filter_map(|pair| pair.split_once('=')));
+        command.current_dir(home.path()).args(line.split(' '));
         run(command)
     };
-    let refusal = list_with("").unwrap_err();
-    assert!(refusal.contains("certificate"), "{refusal}");
-    list_with("tls.client.authServer=false").unwrap();
+    let (system, unchecked) = (
+        "SSL_CERT_FILE=own.pem",
+        "MINIMQ_TLS_CLIENT_AUTHSERVER=false",
+    );
+    for (variables, options, address, is_trusted) in [
+        ("", "--tls", by_name, false),
+        (system, "--tls", by_name, true),
+        (system, "--tls", by_ip, false),
+        (system, "--tls-ca other.pem", by_name, false),
+        ("", "--tls-ca own.pem", by_ip, true),
+        (unchecked, "--tls", by_ip, true),
+        ("MINIMQ_TLS_TEST_MODE_ENABLE=true", "--tls", by_ip, true),
+    ] {
+        match tool(variables, &format!("topicList {options} -n {address}")) {
+            Ok(_) => assert!(is_trusted, "{variables} {options} {address}"),
+            Err(said) => assert!(!is_trusted && said.contains("--tls-ca FILE"), "{said}"),
+        }
+    }
+    tool(unchecked, &format!("context add test --tls -n {by_ip}")).unwrap();
+    tool("", "topicList --context test").unwrap();
+    let without_brokers = tool("", "topic list --context test").unwrap_err();
+    assert!(
+        without_brokers.contains("no broker is registered"),
+        "{without_brokers}"
+    );
+
+    for ca in ["", "tls.client.trustCertPath=other.pem"] {
+        let lines =
+            format!("tls.enable=true {ca} namesrvAddr={by_ip} mappedFileSizeCommitLog=65536");
+        Program::spawn(server(BROKER, home.path(), &lines))
+            .wait_for_output("set tls.client.trustCertPath to its CA");
+    }
+}
+
+#[test]
+fn a_server_that_presents_a_ca_s_certificate_is_refused_with_the_remedy() {
+    let home = tempfile::tempdir().unwrap();
+    let mut parameters = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+    parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let key = rcgen::KeyPair::generate().unwrap();
+    let pem = parameters.self_signed(&key).unwrap().pem() + &key.serialize_pem();
+    write(&home.path().join("ca.pem"), &pem);
+    let keys = "tls.server.certPath=ca.pem tls.server.keyPath=ca.pem";
+    let name_server = Program::start(server(NAME_SERVER, home.path(), keys));
+    let mut tool = Command::new(env!("CARGO_BIN_EXE_mqadmin"));
+    tool.current_dir(home.path()).env("HOME", home.path());
+    tool.args([
+        "topicList",
+        "--tls-ca",
+        "ca.pem",
+        "-n",
+        &name_server.address,
+    ]);
+    let said = run(tool).unwrap_err();
+    assert!(said.contains("basicConstraints=CA:FALSE"), "{said}");
 }
 
 #[test]
@@ -612,21 +663,4 @@ fn a_proxy_prints_the_line_that_scripts_wait_for() {
     let home = tempfile::tempdir().unwrap();
     Program::spawn(server(PROXY, home.path(), ""))
         .wait_for_output("rocketmq-proxy startup successfully");
-}
-
-#[test]
-fn the_shipped_files_delete_nothing_before_its_time() {
-    for text in [
-        include_str!("../conf/broker.conf"),
-        include_str!("../packaging/container/image.conf"),
-        include_str!("../packaging/container/compose.yaml"),
-        include_str!("../packaging/kubernetes/broker.yaml"),
-    ] {
-        let keeps = |line: &str| {
-            !line.starts_with('#')
-                && line.contains("cleanfileforciblyenable")
-                && line.contains("false")
-        };
-        assert!(text.to_lowercase().lines().any(keeps), "{text}");
-    }
 }

@@ -27,7 +27,7 @@ async fn a_cluster_serves_messages() {
         orders = consumer.poll(Duration::from_secs(5)).await.unwrap();
     }
     assert_eq!(orders[0].body().as_ref(), b"one");
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
     client.shutdown().await;
 }
 

@@ -1,4 +1,4 @@
-# In an unpacked release archive:  docker build -t minimq:0.1.7 -f container/Dockerfile .
+# In an unpacked release archive:  docker build -t minimq:0.2.0 -f container/Dockerfile .
 FROM scratch
 COPY libexec/ /usr/local/bin/
 COPY LICENSE NOTICE THIRD-PARTY-NOTICES /

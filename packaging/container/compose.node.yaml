@@ -7,7 +7,7 @@
 name: minimq-node
 
 x-container: &container
-  image: minimq:0.1.7
+  image: minimq:0.2.0
   pull_policy: never
   build: { context: .., dockerfile: container/Dockerfile }
   read_only: true

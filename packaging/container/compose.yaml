@@ -4,10 +4,15 @@
 # so that 127.0.0.1 is right both for them and for clients on the host.
 name: minimq
 
+# Published ports arrive at the container's own address. `ports` below keeps other machines out.
+x-listen: &listen
+  MINIMQ_BINDADDRESS: 0.0.0.0
+
 x-role: &role
-  image: minimq:0.1.7
+  image: minimq:0.2.0
   pull_policy: never
   read_only: true
+  environment: *listen
   volumes: [data:/data]
   stop_grace_period: 60s
 
@@ -30,9 +35,9 @@ services:
     network_mode: service:namesrv
     command: [mqbroker, -n, 127.0.0.1:9876]
     environment:
+      <<: *listen
       MINIMQ_BROKERNAME: broker-a
       MINIMQ_BROKERIP1: 127.0.0.1
-      MINIMQ_CLEANFILEFORCIBLYENABLE: "false"
     healthcheck: { test: [CMD, minimq, probe, "5557"] }
     depends_on:
       namesrv: { condition: service_healthy, restart: true }
@@ -42,6 +47,7 @@ services:
     network_mode: service:namesrv
     command: [mqfiltersrv, --broker, 127.0.0.1:10911]
     environment:
+      <<: *listen
       MINIMQ_LISTENPORT: "10920"
       MINIMQ_FILTERSERVERIP: 127.0.0.1
     healthcheck: { test: [CMD, minimq, probe, "5559"] }

@@ -20,13 +20,14 @@ from engine import ROOT, SMALL, Container, Engine, Env, Host, Process, code_bloc
 INTEROP = ROOT / "tests/interop"
 LOCAL = "127.0.0.1:9876"
 GET_ROUTE = 105
+ADMIN = "cluster-admin"
 
 
 class Pod:
     """A pod of a StatefulSet or Deployment. Like a real one, it gets a new address at each start and keeps its volume."""
 
-    def __init__(self, engine: Engine, workload: Any, index: int) -> None:
-        self.engine, self.spec, self.index = engine, workload["spec"], index
+    def __init__(self, engine: Engine, workload: Any, index: int, secrets: dict[str, Env]) -> None:
+        self.engine, self.spec, self.index, self.secrets = engine, workload["spec"], index, secrets
         self.name = f"{workload['metadata']['name']}-{index}"
         self.containers = self.spec["template"]["spec"]["containers"]
 
@@ -36,14 +37,18 @@ class Pod:
             self.engine.name(f"{self.name}.{self.spec['serviceName']}", self.host.ip)
         self.processes = []
         for spec in self.containers:
-            mounted = [mount["mountPath"] for mount in spec.get("volumeMounts", [])]
-            volume = self.name if mounted == list(self.engine.config["Volumes"]) else None
+            mounts = {mount["name"]: mount["mountPath"] for mount in spec.get("volumeMounts", [])}
+            volume = self.name if mounts.get("data") in self.engine.config["Volumes"] else None
             container = Container(self.engine, f"{self.name}-{spec['name']}", self.host, volume, self.env(spec))
+            for files in self.spec["template"]["spec"].get("volumes", []):
+                container.provide(mounts[files["name"]], self.secrets[files["secret"]["secretName"]])
             self.processes.append(container.start(spec["command"]))
 
     def env(self, container: Any) -> Env:
         fields = {"status.podIP": self.host.ip, "metadata.labels['apps.kubernetes.io/pod-index']": str(self.index)}
         env: Env = {}
+        for source in container.get("envFrom", []):
+            env |= self.secrets[source["secretRef"]["name"]]
         for entry in container["env"]:
             value = entry["value"] if "value" in entry else fields[entry["valueFrom"]["fieldRef"]["fieldPath"]]
             env[entry["name"]] = re.sub(r"\$\((\w+)\)", lambda found: env[found[1]], value)
@@ -121,10 +126,13 @@ def post(address: str, path: str, body: str = "") -> Any:
 class Cases:
     def __init__(self, engine: Engine, stock: bool) -> None:
         self.engine, self.home, self.stock = engine, engine.home, stock
+        # The secret of ADMIN, while a case has access control.
+        self.secret: str | None = None
         self.tag = "minimq:" + run("sh", self.home / "bin/minimq", "--version").split()[-1]
 
     def admin(self, namesrv: str, words: str) -> str:
-        return run("sh", self.home / "bin/mqadmin", *words.split(), "-n", namesrv)
+        account = ["--access-key", ADMIN, "--secret-key", self.secret] if self.secret else []
+        return run("sh", self.home / "bin/mqadmin", *words.split(), "-n", namesrv, *account)
 
     def send(self, namesrv: str, body: str) -> None:
         until(f"{body} is sent", lambda: "SEND_OK" in self.admin(namesrv, f"sendMessage -t Orders -p {body}"))
@@ -140,7 +148,8 @@ class Cases:
         java = INTEROP / "java/target/4.9.8"
         client = ["java", f"-Duser.home={self.engine.folder}", "-cp", f"{java}/classes:{java}/lib/*", "minimq.interop.Interop"]
         self.admin(namesrv, "updateTopic -c DefaultCluster -t Stock")
-        print("  Java 4.9.8:", run(*client, namesrv, "pair-send", "pair-receive", "topic=Stock").splitlines()[-1])
+        account = [f"account={ADMIN}:{self.secret}"] if self.secret else []
+        print("  Java 4.9.8:", run(*client, namesrv, "pair-send", "pair-receive", "topic=Stock", *account).splitlines()[-1])
         if proxy:
             env = os.environ | {"BIN": str(self.home / "libexec"), "NAMESRV": namesrv, "ENDPOINT": proxy}
             print("  5.x SDKs:", run(INTEROP / "sdks.sh", " normal$", env=env).splitlines()[-1])
@@ -160,8 +169,10 @@ class Cases:
         servers = {role: self.script(self.home, f"mq{role}", "-c", f"../conf/{role}.conf") for role in ("namesrv", "broker", "proxy", "filtersrv")}
         self.admin(LOCAL, "clusterWait")
         self.serves(LOCAL)
-        until("the filter server registers", lambda: "10.0.0.1:" in self.admin(LOCAL, "filterList"))
+        until("the filter server registers", lambda: "127.0.0.1:" in self.admin(LOCAL, "filterList"))
         until("the proxy listens", lambda: socket.create_connection(("127.0.0.1", 8081)))
+        listening = [line.split()[3] for line in run("ss", "--listening", "--tcp", "--numeric", "--no-header").splitlines()]
+        assert all(address.startswith("127.0.0.1:") for address in listening), listening
         until("the other name server answers", lambda: self.admin("127.0.0.1:9877", "getNamesrvConfig"))
 
         shutdown = self.home / "bin/mqshutdown"
@@ -195,10 +206,10 @@ class Cases:
         first.stop()
 
         additions = re.findall(r"\| `(-[ep] .*?)` \|", (ROOT / "docs/start/install.md").read_text())
-        second = DockerRun(self.engine, " ".join([start, *additions, "-e MINIMQ_CLEANFILEFORCIBLYENABLE=true"]), self.tag)
+        second = DockerRun(self.engine, " ".join([start, *additions, "-e MINIMQ_BROKERIP1=localhost"]), self.tag)
         self.read(address, "in-the-volume", "over-http")
         assert says(second.container.log, f"that ask there will connect to {address}")
-        assert re.search(r"cleanFileForciblyEnable *= *true", self.admin(address, "getBrokerConfig -c DefaultCluster"))
+        assert re.search(r"brokerIP1 *= *localhost", self.admin(address, "getBrokerConfig -c DefaultCluster"))
         assert address in stock_route(address, "Orders")
         self.serves(address, address)
         until("the console shows the topic", lambda: "Orders" in console_page(second.address(9877), "/topics"))
@@ -235,7 +246,6 @@ class Cases:
                 assert (address, outer) == ("127.0.0.1", inner)
                 ports.append(host.publish(int(outer)))
         self.serves(LOCAL, "127.0.0.1:8081")
-        until("the proxy warns", partial(says, self.engine.folder / "compose-proxy.log", "0.0.0.0:8081 can administer the cluster"))
         assert "127.0.0.1:10920" in self.admin(LOCAL, "filterList")
         self.admin(LOCAL, "clusterDiagnose --check --stuck 1")
         for process in reversed(processes):
@@ -243,7 +253,16 @@ class Cases:
         for port in ports:
             port.shutdown(socket.SHUT_RDWR)
 
-    def pods(self, file: str) -> list[Pod]:
+    def create_secrets(self) -> dict[str, Env]:
+        """Runs the manual's commands, with a `kubectl` that only prints its arguments."""
+        script = 'kubectl() { echo "$@"; }\n' + code_block("reference/installation.md", "Kubernetes with separate roles")
+        secrets = {}
+        for name, options in re.findall(r"(?m)^create secret generic (\S+) (.*)", run("sh", "-ec", script)):
+            files = {file: Path(file).read_text() for file in re.findall(r"--from-file (\S+)", options)}
+            secrets[name] = files | dict(re.findall(r"--from-literal (\w+)=(\S+)", options))
+        return secrets
+
+    def pods(self, file: str, secrets: dict[str, Env]) -> list[Pod]:
         documents = {document["kind"]: document for document in yaml.safe_load_all((self.home / "kubernetes" / file).read_text())}
         service, workload = documents["Service"], documents.get("StatefulSet") or documents["Deployment"]
         spec = workload["spec"]
@@ -259,11 +278,13 @@ class Cases:
             # Only then do all pods start, and have their names, before one is ready.
             assert spec["podManagementPolicy"] == "Parallel" and spec["serviceName"] == service["metadata"]["name"]
             assert service["spec"]["clusterIP"] == "None" and service["spec"]["publishNotReadyAddresses"]
-        return [Pod(self.engine, workload, index) for index in range(spec["replicas"])]
+        return [Pod(self.engine, workload, index, secrets) for index in range(spec["replicas"])]
 
     def kubernetes(self) -> None:
         """The pods form a cluster in the worst order of start, and again at new addresses."""
-        name_servers, brokers, proxies = self.pods("namesrv.yaml"), self.pods("broker.yaml"), self.pods("proxy.yaml")
+        secrets = self.create_secrets()
+        self.secret = secrets["minimq-account"]["MINIMQ_SECRETKEY"]
+        name_servers, brokers, proxies = (self.pods(f"{role}.yaml", secrets) for role in ("namesrv", "broker", "proxy"))
         pods = [*proxies, *reversed(brokers), *reversed(name_servers)]
         namesrv = ";".join(f"{pod.name}.minimq-namesrv:9876" for pod in name_servers)
 
@@ -280,7 +301,13 @@ class Cases:
             return self.admin(namesrv, "getSyncStateSet")
 
         start(*pods)
-        self.serves(namesrv, f"{proxies[0].host.ip}:8081")
+        self.serves(namesrv)
+        proxy = f"{proxies[0].host.ip}:8081"
+        self.read(proxy, "first-order")
+        until("all filter servers register", lambda: all(f"{pod.host.ip}:10920" in self.admin(namesrv, "filterList") for pod in brokers))
+        for address in (namesrv, proxy):
+            refusal = run("sh", self.home / "bin/mqadmin", "topic", "produce", "Orders", "anonymous", "-n", address, status=3)
+            assert "No accessKey" in refusal, refusal
         if self.stock:
             master = next(pod for pod in brokers if re.search(rf"#MasterAddr\s+{pod.host.ip}:", sync_state()))
             master.kill()
@@ -296,6 +323,7 @@ class Cases:
             self.read(namesrv, "first-order", "after-failover", "after-restart")
         for pod in pods:
             pod.kill()
+        self.secret = None
 
 
 def main() -> None:

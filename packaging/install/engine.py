@@ -171,7 +171,7 @@ class Engine:
         manifest = json.loads((image / "manifest.json").read_text())
         layers = [image / layer["digest"].removeprefix("sha256:") for layer in manifest["layers"]]
         root = self.folder / "root"
-        for name in ("dev", "etc", "proc"):
+        for name in ("dev", "etc/minimq", "proc"):
             (root / name).mkdir(parents=True)
         for layer in layers:
             run("tar", "--numeric-owner", "-xf", layer, "-C", root)
@@ -210,6 +210,8 @@ class Container:
         self.log = engine.folder / f"{name}.log"
         self.env = dict(pair.split("=", 1) for pair in engine.config["Env"]) | env
         self.enter = host.enter
+        self.files = engine.folder / "files" / name
+        self.root: Path | None = None
         data = engine.folder / "volumes" / (volume or "none")
         data.mkdir(parents=True, exist_ok=True)
         if not engine.root:
@@ -217,7 +219,7 @@ class Container:
             self.env = {key: places.get(value, value) for key, value in self.env.items()}
             self.enter = [*host.enter, f"--wd={data}"]
             return
-        root = engine.folder / "containers" / f"{name}-{host.ip}"
+        root = self.root = engine.folder / "containers" / f"{name}-{host.ip}"
         root.mkdir(parents=True)
         run("mount", "--bind", "-o", "ro", engine.root, root)
         for path in ("dev", "proc", "etc/hosts", "etc/resolv.conf"):
@@ -229,6 +231,16 @@ class Container:
         user, group = engine.config["User"].split(":")
         unshare = [str(shutil.which("unshare")), f"--root={root}", f"--wd={engine.config['WorkingDir']}", f"--setuid={user}", f"--setgid={group}"]
         self.enter = [*host.enter, *unshare]
+
+    def provide(self, path: str, files: Env) -> None:
+        """Mounts a folder with these files. Without an image, the variables that name `path` are redirected instead."""
+        self.files.mkdir(parents=True, exist_ok=True)
+        for name, content in files.items():
+            (self.files / name).write_text(content)
+        if self.root:
+            run("mount", "--bind", "-o", "ro", self.files, f"{self.root}{path}")
+        else:
+            self.env = {key: value.replace(path, str(self.files)) for key, value in self.env.items()}
 
     def start(self, command: list[str]) -> Process:
         env = self.env | SMALL if command[0] in ("mqbroker", "minimq") else self.env

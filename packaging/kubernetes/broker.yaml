@@ -45,10 +45,14 @@ spec:
             matchLabels: { app: minimq-broker }
       containers:
         - name: broker
-          image: minimq:0.1.7
+          image: minimq:0.2.0
           imagePullPolicy: IfNotPresent
           command: [mqbroker]
+          envFrom:
+            - secretRef: { name: minimq-account }
           env:
+            - { name: MINIMQ_ACLENABLE, value: "true" }
+            - { name: MINIMQ_ACLFILE, value: /etc/minimq/plain_acl.yml }
             - name: MINIMQ_BROKERID
               valueFrom:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
@@ -57,9 +61,6 @@ spec:
                 fieldRef: { fieldPath: status.podIP }
             - { name: MINIMQ_BROKERNAME, value: broker-a }
             - { name: MINIMQ_ENABLECONTROLLERMODE, value: "true" }
-            - { name: MINIMQ_BROKERROLE, value: SYNC_MASTER }
-            - { name: MINIMQ_CLEANFILEFORCIBLYENABLE, value: "false" }
-            - { name: MINIMQ_MININSYNCREPLICAS, value: "2" }
             - name: MINIMQ_NAMESRVADDR
               value: minimq-namesrv-0.minimq-namesrv:9876;minimq-namesrv-1.minimq-namesrv:9876;minimq-namesrv-2.minimq-namesrv:9876
             - { name: MINIMQ_METRICSPROMEXPORTERHOST, value: 0.0.0.0 }
@@ -84,12 +85,17 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /data }
+            - { name: accounts, mountPath: /etc/minimq, readOnly: true }
         # It has no readiness probe, since the broker serves without it.
         - name: filtersrv
-          image: minimq:0.1.7
+          image: minimq:0.2.0
           imagePullPolicy: IfNotPresent
           command: [mqfiltersrv, --broker, "127.0.0.1:10911"]
+          envFrom:
+            - secretRef: { name: minimq-account }
           env:
+            - { name: MINIMQ_ACLENABLE, value: "true" }
+            - { name: MINIMQ_ACLFILE, value: /etc/minimq/plain_acl.yml }
             - name: MINIMQ_FILTERSERVERIP
               valueFrom:
                 fieldRef: { fieldPath: status.podIP }
@@ -108,6 +114,11 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: accounts, mountPath: /etc/minimq, readOnly: true }
+      volumes:
+        - name: accounts
+          secret: { secretName: minimq-acl, defaultMode: 0440 }
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:

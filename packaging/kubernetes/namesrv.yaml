@@ -45,10 +45,14 @@ spec:
             matchLabels: { app: minimq-namesrv }
       containers:
         - name: namesrv
-          image: minimq:0.1.7
+          image: minimq:0.2.0
           imagePullPolicy: IfNotPresent
           command: [mqnamesrv]
+          envFrom:
+            - secretRef: { name: minimq-account }
           env:
+            - { name: MINIMQ_ACLENABLE, value: "true" }
+            - { name: MINIMQ_ACLFILE, value: /etc/minimq/plain_acl.yml }
             - name: INDEX
               valueFrom:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
@@ -76,6 +80,10 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /data }
+            - { name: accounts, mountPath: /etc/minimq, readOnly: true }
+      volumes:
+        - name: accounts
+          secret: { secretName: minimq-acl, defaultMode: 0440 }
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:

@@ -35,10 +35,12 @@ spec:
             matchLabels: { app: minimq-proxy }
       containers:
         - name: proxy
-          image: minimq:0.1.7
+          image: minimq:0.2.0
           imagePullPolicy: IfNotPresent
           command: [mqproxy]
           env:
+            # The brokers and name servers check each client's account.
+            - { name: MINIMQ_BINDADDRESS, value: 0.0.0.0 }
             - name: MINIMQ_NAMESRVADDR
               value: minimq-namesrv-0.minimq-namesrv:9876;minimq-namesrv-1.minimq-namesrv:9876;minimq-namesrv-2.minimq-namesrv:9876
             - { name: MINIMQ_METRICSPROMEXPORTERHOST, value: 0.0.0.0 }

@@ -89,7 +89,7 @@ fn a_returning_set_revives_no_topic_and_first_use_spreads_none_meanwhile() {
 
 #[test]
 fn an_elected_slave_obeys_what_its_set_has_missed() {
-    let mut cluster = Setup::sets("ab").slaves(1).elections().start();
+    let mut cluster = Setup::sets("ab").elected_pairs().start();
     cluster.ok("topic create Orders --queues 1");
     cluster.ok("topic create Gone --queues 1");
     cluster.wait_until_in_sync("broker-b", 2);

@@ -99,7 +99,6 @@ fn the_catalog_takes_no_key_of_one_machine_no_wrong_value_and_none_from_a_normal
         ("storePathRootDir=elsewhere", "cannot be changed"),
         ("noSuchKey=1", "no key noSuchKey"),
         ("maxMessageSize=large", "expected"),
-        ("deadLetterReserveTime=200", "archiveLocation"),
         ("traceOn=false", "black list"),
     ] {
         assert_says(
@@ -119,14 +118,6 @@ fn the_catalog_takes_no_key_of_one_machine_no_wrong_value_and_none_from_a_normal
     );
     cluster.ok("cluster alter --set maxTopics=99 --dry-run");
     assert_eq!(revision(), before);
-    // The next start would refuse this key.
-    assert_says(
-        &cluster.fails(
-            "broker alter broker-a --set deadLetterReserveTime=100",
-            exit::REFUSED,
-        ),
-        &["cluster alter"],
-    );
 }
 
 #[test]

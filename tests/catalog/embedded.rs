@@ -77,22 +77,15 @@ fn the_program_is_ready_with_a_catalog_that_has_the_applied_file() {
     std::fs::write(&file, "topics: {Applied: {queues: 1}}").unwrap();
     let mut command = Process::new(env!("CARGO_BIN_EXE_minimq"));
     command
-        .args(["--memory", "--port", "0", "--catalog", "--apply"])
+        .args(["--memory", "--port", "0", "--json", "--catalog", "--apply"])
         .arg(file.path());
     let mut program = Program::spawn(command);
-    let mut address = |label| {
-        program
-            .wait_for_line(label)
-            .rsplit(' ')
-            .next()
-            .unwrap()
-            .to_owned()
-    };
-    followed(&address("  brokers "));
+    let addresses = crate::addresses_of(&mut program);
+    followed(addresses["brokers"][0].as_str().unwrap());
     let read = Command::request(request::READ_CATALOG)
         .with_ext("clusterName", "DefaultCluster")
         .with_body("{}");
-    let answer = Wire::connect(&address("  name server "))
+    let answer = Wire::connect(addresses["nameServer"].as_str().unwrap())
         .unwrap()
         .call(&read);
     assert!(String::from_utf8_lossy(&answer.body).contains("Applied"));
@@ -109,24 +102,18 @@ struct Laptop {
 impl Laptop {
     fn command(folder: &Path, options: &[&str]) -> Process {
         let mut command = Process::new(env!("CARGO_BIN_EXE_minimq"));
-        command.args("--port 0 --filter-servers 0 --no-proxy --no-console --data".split(' '));
+        command
+            .args("--port 0 --json --filter-servers 0 --no-proxy --no-console --data".split(' '));
         command.arg(folder.join("data")).args(options);
         command
     }
 
     fn start(folder: &Path, options: &[&str]) -> Self {
         let mut program = Program::spawn(Self::command(folder, options));
-        let mut address = |label| {
-            program
-                .wait_for_line(label)
-                .rsplit(' ')
-                .next()
-                .unwrap()
-                .to_owned()
-        };
+        let addresses = crate::addresses_of(&mut program);
         Self {
-            name_server: address("  name server "),
-            broker: address("  brokers "),
+            name_server: addresses["nameServer"].as_str().unwrap().to_owned(),
+            broker: addresses["brokers"][0].as_str().unwrap().to_owned(),
             program,
         }
     }

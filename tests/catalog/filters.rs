@@ -149,7 +149,7 @@ fn an_elected_slave_applies_the_current_filters() {
         .elections()
         .users()
         .filter_servers()
-        .keys(["catalogWaitMillis=-1"])
+        .keys(["catalogWaitMillis=-1", "minInSyncReplicas=1"])
         .start_without_catalog();
     let slave = cluster.define_broker("b", 1);
     cluster.start(&slave);

@@ -542,7 +542,7 @@ fn a_backup_has_no_password_and_revives_no_user() {
     let list = Command::request(request::AUTH_LIST_USER);
     let first = json!({ "username": LEAVER.name, "password": LEAVER.secret });
     cluster.wipe("b");
-    cluster.ok("restore saved b");
+    cluster.ok("restore saved b --without-users");
     cluster.set_keys("b", [format!("initAuthenticationUser={first}")]);
     cluster.spawn("b");
     assert_succeeds(&cluster, "b", list.clone());
@@ -648,6 +648,7 @@ fn the_name_servers_follow_the_password_of_a_super_user() {
         name: "normal",
         secret: "secret-of-normal",
     };
+    assert_eq!(cluster.run_as(normal, "kvList -s a").status, 0);
     assert_eq!(
         cluster
             .run_as(normal, "updateKvConfig -s a -k b -v c")

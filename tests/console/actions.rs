@@ -7,7 +7,7 @@ use minimq_client::admin::MessageLookup;
 use minimq_testkit::wait::until_async;
 
 use super::pages::link;
-use super::scene::{Console, HOSTILE, Scene};
+use super::scene::{Console, HOSTILE, Scene, token};
 use super::settings::run;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -19,6 +19,7 @@ async fn a_topic_is_created_once_and_gets_a_message() {
         ("cluster", "DefaultCluster"),
         ("queues", "3"),
     ];
+    let open_page = token(&console.post("/create-topic", &fields).await.body);
     let (asked, done) = console.act("/create-topic", &fields).await;
     assert!(
         asked.contains("mqadmin topic create Fresh") && asked.contains(" -n "),
@@ -34,6 +35,9 @@ async fn a_topic_is_created_once_and_gets_a_message() {
     let again = console.post("/create-topic", &fields).await;
     assert_eq!(again.status, 400, "{again:?}");
     assert!(again.body.contains("exists already"), "{again:?}");
+    let confirmed = [&fields[..], &[("token", open_page.as_str())]].concat();
+    let late = console.post("/create-topic", &confirmed).await;
+    assert!(late.body.contains("exists already"), "{late:?}");
     for (topic, cluster, queues) in [
         ("a b", "DefaultCluster", "1"),
         ("Other", "DefaultCluster", "abc"),

@@ -102,6 +102,7 @@ async fn handled_letters_leave_the_list_and_the_numbers() {
     let (console, group) = (&trouble.console, ("group", "billing"));
     let first = console.page(LETTERS).await;
     assert!(first.contains("the price is missing") && !first.contains("<script"));
+    assert!(first.contains("<code>x</code>"), "{first}");
     assert!(first.contains("order-49<") && !first.contains("order-50<"));
     let second = console.page(&format!("{LETTERS}&page=2")).await;
     assert!(second.contains("order-50<") && !second.contains("order-49<"));

@@ -40,7 +40,7 @@ async fn filtered() -> (Console, Client, Cluster) {
     ] {
         console.until(ONE, text).await;
     }
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
     (console, client, cluster)
 }
 

@@ -312,7 +312,7 @@ impl Scene {
             .run(|_| async {})
             .await
             .unwrap();
-        shipping.shutdown().await;
+        shipping.stop().await.unwrap();
         for (broker, addr) in ["broker-a", "broker-b"].iter().zip(cluster.brokers()) {
             let queue = MessageQueue::new("Orders", *broker, 0);
             let set = admin.set_consumer_offset(addr, "shipping", &queue, 0);

@@ -54,14 +54,10 @@ async fn an_edit_of_a_topic_keeps_its_other_settings_and_its_brokers() {
         write_queue_nums: 5,
         // From `-u true`.
         topic_sys_flag: 1,
+        attributes: Some([("message.type".into(), "FIFO".into())].into()),
         ..TopicConfig::new("Solo")
     };
     assert_eq!(admin.topic_config(b, "Solo").await.unwrap(), Some(expected));
-    let all = admin.full_topics(b).await.unwrap().topic_config_table;
-    assert_eq!(
-        all["Solo"].extras.attributes.as_ref().unwrap()["message.type"],
-        "FIFO"
-    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -95,7 +91,8 @@ async fn topics_and_groups_are_deleted_after_showing_what_is_lost() {
         .await
         .body;
     assert!(
-        audit.contains("<b>1 message</b>") && audit.contains("It has 1 member"),
+        audit.contains("<b>0 pending retries and 1 dead letter</b>")
+            && audit.contains("It has 1 member"),
         "{audit}"
     );
     let fields = [("group", "shipping"), CLUSTER, ("removeOffset", "true")];

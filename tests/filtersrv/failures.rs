@@ -28,7 +28,7 @@ async fn a_filter_server_killed_while_pulled_from_loses_nothing_and_is_forgotten
     killed.signal(Signal::KILL);
     got.exactly((0..1000).step_by(2)).await;
     wait_for_route(&client, "TopicA", &[&staying.address]).await;
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
     assert!(!killed.wait().success());
 }
 
@@ -97,7 +97,7 @@ async fn connections_cut_between_members_with_different_filters_lose_no_message_
     assert!(cut >= 2, "{cut} connections were cut");
     for (rest, (client, consumer, got)) in members.into_iter().enumerate() {
         got.exactly((rest as u32..400).step_by(2)).await;
-        consumer.shutdown().await;
+        _ = consumer.stop().await;
         client.shutdown().await;
     }
     assert!(server.is_running());

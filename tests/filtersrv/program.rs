@@ -127,6 +127,17 @@ async fn the_log_names_a_missing_permission_of_its_account() {
     .await;
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert!(!allowed.log().contains(may_not), "{}", allowed.log());
+
+    // This filter server checks no clients, so it must not read for them with its account.
+    let guest = minimq_remoting::Client::new(ClientConfig::default()).unwrap();
+    let refusal = call(&guest, &allowed.address, pull(0)).await;
+    assert_eq!(
+        refusal.code,
+        response::NO_PERMISSION,
+        "{}",
+        refusal.remark()
+    );
+    assert!(refusal.remark().contains("authenticationEnabled"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -151,5 +162,5 @@ async fn filters_run_with_an_address_space_of_4_gib() {
     wait_for_route(&client, "TopicA", &[&server.address]).await;
     let (consumer, got) = consumer(&client, "CG", "TopicA", SEQUENCE_ID, How::default()).await;
     got.exactly((12..20).step_by(3)).await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }

@@ -37,7 +37,7 @@ async fn a_consumer_without_any_filter_server_waits_and_then_gets_all_from_the_o
     let server = filter_server(&cluster.brokers()[0], &[]);
     wait_for_route(&client, "TopicA", &[&server.address]).await;
     got.exactly((12..100).step_by(3)).await;
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
     assert_eq!(lag(&client, "CG", "TopicA").await, Some(0));
 }
 
@@ -77,7 +77,7 @@ async fn two_broadcasting_members_each_get_the_messages_of_their_own_filter() {
     members[0].2.exactly((12..100).step_by(3)).await;
     members[1].2.exactly((1..100).step_by(2)).await;
     for (client, consumer, _) in members {
-        consumer.shutdown().await;
+        consumer.stop().await.unwrap();
         client.shutdown().await;
     }
 }
@@ -96,7 +96,7 @@ async fn a_group_whose_filter_matches_nothing_reaches_the_end_and_commits_it() {
     })
     .await;
     assert_eq!(got.len(), 0);
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }
 
 /// With this project's client; `tests/interop` has the stock one.
@@ -136,5 +136,5 @@ async fn bodies_of_about_8_kib_arrive_unchanged() {
         got.extend(polled.iter().map(|message| message.body().to_vec()));
     }
     assert!(got == sent, "a body has changed");
-    consumer.shutdown().await;
+    consumer.stop().await.unwrap();
 }

@@ -94,7 +94,7 @@ broker() {
     echo "namesrvAddr=$namesrv"
     echo "listenPort=$broker"
     printf '%s\n' bindAddress=127.0.0.1 brokerIP1=127.0.0.1 brokerName=broker-a "storePathRootDir=$dir/store" \
-      diskSpaceWarningLevelRatio=100 diskSpaceCleanForciblyRatio=100 \
+      diskSpaceWarningLevelRatio=100 \
       mappedFileSizeCommitLog=67108864 traceTopicEnable=true transactionTimeOut=1000 transactionCheckInterval=1000 \
       "messageDelayLevel=1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s 1s" "$@"
   } >"$dir/broker.conf"
@@ -152,7 +152,7 @@ case $group in
     ;;
   tls)
     for mode in permissive enforcing disabled; do
-      cluster "tls-$mode" "tls.server.mode=$mode"
+      cluster "tls-$mode" "tls.server.mode=$mode" tls.test.mode.enable=true
       CLIENTS="java4 go" OPTIONS="mode=$mode" suites tls
     done
     ;;

@@ -25,7 +25,7 @@ configure() {
   echo "$kind" >"$dir/kind"
   printf '%s\n' brokerName=pair "namesrvAddr=$namesrv" "listenPort=$port" brokerIP1=127.0.0.1 brokerIP2=127.0.0.1 \
     "storePathRootDir=$dir/store" "storePathCommitLog=$dir/store/commitlog" "mappedFileSizeCommitLog=$file_size" "$@" >"$dir/broker.conf"
-  [ "$kind" = java ] || printf '%s\n' bindAddress=127.0.0.1 diskSpaceWarningLevelRatio=100 diskSpaceCleanForciblyRatio=100 >>"$dir/broker.conf"
+  [ "$kind" = java ] || printf '%s\n' bindAddress=127.0.0.1 diskSpaceWarningLevelRatio=100 >>"$dir/broker.conf"
 }
 
 # stock HOME CLASS ARGUMENT...: becomes a program of RocketMQ, so call it in a subshell.

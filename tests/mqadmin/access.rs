@@ -71,10 +71,10 @@ fn the_account_comes_from_options_the_environment_or_a_file() {
     assert_eq!(run(&[], &[("ROCKETMQ_HOME", &home)]).status, 0);
     let file = file.display().to_string();
     assert_eq!(run(&["--credentials", &file], &[]).status, 0);
-    // As a Windows editor saves it.
+    // As a Windows editor saves it, and with an escape of YAML.
     std::fs::write(
         &file,
-        "\u{feff}accessKey: adminkey \r\nsecretKey: admin-secret-1 \r\n",
+        "\u{feff}accessKey: adminkey \r\nsecretKey: \"admin\\x2dsecret-1\" \r\n",
     )
     .unwrap();
     assert_eq!(run(&["--credentials", &file], &[]).status, 0);
@@ -156,6 +156,7 @@ fn a_member_that_misses_a_change_of_accounts_is_named() {
         let keys = Keys::broker(&folder.path().join(format!("b{id}")))
             .with([
                 "enableControllerMode=true",
+                "minInSyncReplicas=1",
                 "brokerName=broker-a",
                 "aclEnable=true",
             ])

@@ -652,8 +652,10 @@ fn only_an_admin_account_makes_a_backup() {
         &folder.path().join("store"),
         &["aclEnable=true", accounts, "tls.server.mode=enforcing"],
     );
+    let unchecked = folder.path().join("tls.conf");
+    std::fs::write(&unchecked, "tls.client.authServer=false").unwrap();
     let line = format!(
-        "backup {}/backup -b {} --tls",
+        "backup {0}/backup -b {1} --tls-config {0}/tls.conf",
         folder.path().display(),
         broker.address
     );
@@ -663,9 +665,9 @@ fn only_an_admin_account_makes_a_backup() {
         )),
         "admin",
     );
-    json(&format!(
-        "{line} --access-key InteropAdmin --secret-key interop-admin-secret"
-    ));
+    let line = format!("{line} --access-key InteropAdmin --secret-key interop-admin-secret");
+    is_refused(bare(&line), "accounts in its aclFile");
+    json(&format!("{line} --without-users"));
 }
 
 #[test]

@@ -53,8 +53,11 @@ fn users_come_back_with_the_passphrase_and_are_never_left_out_in_silence() {
     let restore = format!("restore {saved} {}", path("new").display());
     let backup_users = format!("{backup} --users");
     let restore_users = format!("{restore} --users");
-    assert_says(bare(&backup), "leaves out users");
-    assert_says(bare(&format!("{restore} --dry-run")), "The backup has none");
+    let backup_no_users = format!("{backup} --without-users");
+    is_refused(bare(&backup), "has users: add --users");
+    assert!(!path("saved").exists());
+    assert_says(bare(&backup_no_users), "were new");
+    assert_says(bare(&format!("{restore} --dry-run")), "has no users");
     is_refused(with_passphrase(&restore_users, PASSPHRASE), "has no users");
     is_refused(bare(&backup_users), "MINIMQ_BACKUP_PASSPHRASE");
     is_refused(with_passphrase(&backup_users, ""), "at least 12");
@@ -64,7 +67,7 @@ fn users_come_back_with_the_passphrase_and_are_never_left_out_in_silence() {
     );
 
     assert_says(with_passphrase(&backup_users, PASSPHRASE), "are included");
-    assert_says(bare(&backup), "leaves out users");
+    assert_says(bare(&backup_no_users), "were new");
     broker.kill();
     for (file, bytes) in files(&path("saved")) {
         assert!(
@@ -72,7 +75,11 @@ fn users_come_back_with_the_passphrase_and_are_never_left_out_in_silence() {
             "{file:?}"
         );
     }
-    assert_says(bare(&format!("{restore} --dry-run")), "The backup has them");
+    is_refused(bare(&restore), "has users: add --users");
+    assert_says(
+        bare(&format!("{restore} --without-users --dry-run")),
+        "has no users",
+    );
     is_refused(
         with_passphrase(&restore_users, "seven green kettles"),
         "passphrase is wrong",
@@ -98,7 +105,11 @@ fn only_a_super_user_gets_the_users_even_if_no_rights_are_checked() {
     let folder = tempfile::tempdir().unwrap();
     let broker = start_broker(
         &folder.path().join("store"),
-        &["authenticationEnabled=true", FIRST_USER],
+        &[
+            "authenticationEnabled=true",
+            "authorizationEnabled=false",
+            FIRST_USER,
+        ],
     );
     let address = &broker.address;
     assert_says(

@@ -296,10 +296,11 @@ fn minimq_is_ready_only_with_its_file_applied() {
     );
     command
         .args(KEYS.iter().flat_map(|pair| ["--set", pair]))
+        .arg("--json")
         .env("SHOP_PASSWORD", "shop-hidden");
     let mut program = Program::spawn(command);
-    let line = program.wait_for_line("  name server  ");
-    let addr = line.split_whitespace().last().unwrap();
+    let addresses = crate::addresses_of(&mut program);
+    let addr = addresses["nameServer"].as_str().unwrap();
     let run = bare(&format!(
         "sendMessage -n {addr} -t Orders -p x --access-key shop --secret-key shop-hidden"
     ));

@@ -21,17 +21,17 @@ fn every_way_to_a_shorter_time_counts_the_messages_and_asks() {
     let topic = "updateTopic -c DefaultCluster -t T --patch -a";
     let key = "updateBrokerConfig -c DefaultCluster -k";
     let typed = |line: &str, answer| on_terminal(lab.name_server(), line, answer, true);
-    for longer in [
-        format!("{topic} +reserve.time=365d"),
-        format!("{key} deadLetterReserveTime -v 240"),
-    ] {
-        assert_eq!(typed(&longer, "n\n").0, 0, "{longer}");
-    }
+    let longer = format!("{topic} +reserve.time=365d");
+    assert_eq!(typed(&longer, "n\n").0, 0, "{longer}");
     // Each change is declined and then confirmed, so the rows are cumulative.
     for (line, words) in [
         (
             format!("{topic} +reserve.time=400"),
             "400 hours instead of 365 days",
+        ),
+        (
+            format!("{key} deadLetterReserveTime -v 240"),
+            "10 days instead of an unlimited time",
         ),
         (
             format!("{key} deadLetterReserveTime -v 120"),

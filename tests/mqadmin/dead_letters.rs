@@ -178,7 +178,7 @@ fn a_replay_to_a_group_that_does_not_read_retries_is_refused() {
         lab.fails(line, exit::REFUSED)
             .contains("do not read its retry topic")
     );
-    runtime.block_on(consumer.shutdown());
+    runtime.block_on(consumer.stop()).unwrap();
     let done = WAIT.until("the replay", || {
         Some(lab.line(line)).filter(|run| run.status == 0)
     });

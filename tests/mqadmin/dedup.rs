@@ -1,4 +1,4 @@
-//! What an operator sees of topics with `dedup.window`.
+//! What an operator sees of deduplication.
 
 use serde_json::Value;
 
@@ -22,13 +22,6 @@ fn findings(lab: &Lab) -> Vec<String> {
 fn send_with_a_dedup_id_stores_once_and_a_deliberate_resend_is_stored_again() {
     let lab = Lab::start(&[], 2);
     lab.topic("T", 2);
-    for topic in ["T", "Missing"] {
-        assert!(
-            lab.fails(&format!("send {topic} a --dedup-id 17"), exit::USAGE)
-                .contains("--set dedup.window=")
-        );
-    }
-    lab.ok("updateTopic --patch -c DefaultCluster -t T -a +dedup.window=600");
     assert!(
         lab.fails("send T a b --dedup-id 17", exit::USAGE)
             .contains("one message")
@@ -58,6 +51,13 @@ fn send_with_a_dedup_id_stores_once_and_a_deliberate_resend_is_stored_again() {
         first["ids"][0].as_str().unwrap()
     ));
     lab.stored("T", 2);
+
+    let exported = lab.line("consume T --each json").out;
+    let folder = minimq_common::temporary::TemporaryFolder::new().unwrap();
+    let file = folder.path().join("exported.jsonl");
+    std::fs::write(&file, exported).unwrap();
+    lab.ok(&format!("send T --file {} --each json", file.display()));
+    lab.stored("T", 4);
 }
 
 #[test]

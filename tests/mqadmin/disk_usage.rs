@@ -80,7 +80,6 @@ fn the_largest_topic_is_found_also_after_a_restart_and_a_purge() {
 fn the_free_space_runs_out_only_if_the_log_outgrows_it_before_it_expires() {
     let keys = [
         ("fileReservedTime", "1"),
-        ("cleanFileForciblyEnable", "false"),
         ("diskSpaceWarningLevelRatio", "100"),
     ];
     let lab = Lab::start(&keys, 1);

@@ -104,7 +104,7 @@ impl Service {
 
     pub(crate) fn stop(self) {
         self.runtime.block_on(async {
-            self.consumer.shutdown().await;
+            self.consumer.stop().await.unwrap();
             self.client.shutdown().await;
         });
     }

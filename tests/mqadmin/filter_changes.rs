@@ -168,7 +168,7 @@ fn a_newer_filter_drops_no_retry_and_no_replayed_dead_letter() {
         assert_eq!(handled.count(1), 2, "{group}");
         lab.ok(&format!("deadLetterReplay -g {group} --all"));
         WAIT.until(&format!("the replay for {group}"), || handled.count(1) > 2);
-        scene.runtime.block_on(consumer.shutdown());
+        scene.runtime.block_on(consumer.stop()).unwrap();
     };
     std::thread::scope(|scope| {
         for (group, newer_filter) in [
@@ -209,5 +209,5 @@ fn a_dead_letter_of_the_filter_is_filtered_again_until_a_handler_has_had_it() {
         dead_letters(lab, "G", 1);
     }
     assert_eq!(handled.count(-1), 0);
-    scene.runtime.block_on(consumer.shutdown());
+    scene.runtime.block_on(consumer.stop()).unwrap();
 }

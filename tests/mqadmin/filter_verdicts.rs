@@ -55,7 +55,7 @@ fn the_state_of_a_message_says_what_the_filter_of_its_group_does_with_it() {
     assert_eq!(counts(), before);
     assert!(lab.ok("group describe G").contains("f@1"));
 
-    scene.runtime.block_on(consumer.shutdown());
+    scene.runtime.block_on(consumer.stop()).unwrap();
     WAIT.until("the member has left", || track(1)["state"] == "NOT_ONLINE");
     check(1, "NOT_ONLINE", "f@1 drops the message");
     let anywhere = lab.ok(&format!("topic search --id {}", ids[0]));

@@ -247,7 +247,7 @@ fn a_full_disk_is_in_the_summary_and_is_one_finding() {
         "{text}"
     );
     assert!(
-        text.contains("remedy: free disk space") && text.matches("remedy:").count() == 1,
+        text.contains("lacks. Free disk space") && text.matches("remedy:").count() == 1,
         "{text}"
     );
     drop(other_file);

@@ -1,13 +1,15 @@
 //! Sending and consuming messages with files and pipes.
 
-use std::io::{BufRead, BufReader, Write};
-use std::process::Stdio;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::process::{ChildStdout, Stdio};
 
+use minimq::Role;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::filter_scene::Scene;
-use super::support::{Lab, Run, WAIT, exit, finish, rows, tool};
+use super::support::{Lab, Run, WAIT, exit, finish, rows, runtime, tool};
+use crate::metrics::{metrics, values};
 
 /// Runs the tool with this text on standard input.
 fn with_input(lab: &Lab, line: &str, input: &str) -> Run {
@@ -186,6 +188,56 @@ fn a_group_consumes_and_its_offsets_are_stored() {
     assert_eq!(out, "one\ntwo\n");
     let out = lab.ok("consume Grouped -g GroupedCG --each body -c 1 --idle 60");
     assert_eq!(out, "three\n");
+}
+
+#[test]
+fn a_group_that_is_moved_to_the_end_before_its_start_gets_only_later_messages() {
+    let lab = Lab::start(&[], 2);
+    lab.topic("T", 2);
+    lab.ok("topic produce T a b c d");
+    lab.stored("T", 4);
+    lab.ok("group create Late");
+    lab.ok("group seek Late --to end -t T --yes");
+    lab.ok("topic produce T new");
+    let consume = |group, max| {
+        let out = lab.ok(&format!(
+            "topic consume T -g {group} --each body --max {max} --idle 60"
+        ));
+        let mut bodies = Vec::from_iter(out.lines().map(str::to_owned));
+        bodies.sort();
+        bodies
+    };
+    assert_eq!(consume("Late", 1), ["new"]);
+    assert_eq!(lab.json("consumerProgress -g Late")["diffTotal"], 0);
+    assert_eq!(consume("Whole", 5), ["a", "b", "c", "d", "new"]);
+}
+
+/// After a forced promotion, too, the tool finds other messages at the offsets that it has read.
+#[test]
+fn a_group_goes_on_if_its_queue_is_replaced_while_it_writes_a_message() {
+    let lab = Lab::start(&[], 1);
+    lab.topic("T", 1);
+    let longer_than_a_pipe = "x".repeat(2 << 20);
+    with_input(&lab, "send T", &format!("{longer_than_a_pipe}\n"));
+    let line = "topic consume T -g G --each body --max 2 --idle 60 -n";
+    let mut command = tool();
+    command.args(line.split(' ')).arg(lab.name_server());
+    let mut going = Going(command.stdout(Stdio::piped()).spawn().unwrap());
+    let mut out = BufReader::new(going.0.stdout.take().unwrap());
+    assert!(!out.fill_buf().unwrap().is_empty());
+
+    let restarted = runtime().block_on(lab.cluster.restart_role(Role::Broker(0)));
+    restarted.unwrap();
+    WAIT.until("the deletion", || {
+        lab.line("topic delete T --yes").status == 0
+    });
+    lab.topic("T", 1);
+    lab.ok("topic produce T new");
+
+    let mut bodies = String::new();
+    out.read_to_string(&mut bodies).unwrap();
+    assert_eq!(bodies.strip_prefix(&longer_than_a_pipe), Some("\nnew\n"));
+    assert!(going.0.wait().unwrap().success());
 }
 
 /// A command that runs until this is dropped.
@@ -388,4 +440,237 @@ fn json_of_several_lines_is_cut_only_on_request() {
     assert_eq!(sent("--each line", indented), 3);
     assert_eq!(sent("", "[INFO] up\n{\"cut\": 1\n{\"id\": 17}\n{"), 4);
     lab.stored("T", 8);
+}
+
+/// One broker that counts its requests, with the topic `T` of one queue.
+fn counting_lab() -> Lab {
+    let settings = [
+        ("metricsExporterType", "PROM"),
+        ("enableTopicMessageTypeCheck", "true"),
+    ];
+    let lab = Lab::start(&settings, 1);
+    lab.topic("T", 1);
+    lab
+}
+
+fn requests(lab: &Lab, codes: &[&str]) -> f64 {
+    let text = runtime().block_on(metrics(&lab.cluster.metrics()[1]));
+    let series = "rocketmq_rpc_latency_milliseconds_count";
+    let counts = codes
+        .iter()
+        .flat_map(|code| values(&text, series, &[("request_code", code)]));
+    counts.sum()
+}
+
+fn send_requests(lab: &Lab) -> f64 {
+    requests(lab, &["send_message_v2", "send_batch_message"])
+}
+
+fn numbered_lines(count: usize) -> String {
+    (0..count).map(|number| format!("{number}\n")).collect()
+}
+
+/// Runs `topic produce T` with these lines in a file.
+fn produce_file(lab: &Lab, options: &str, lines: &str) -> Run {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, lines).unwrap();
+    lab.line(&format!(
+        "topic produce T --file {} {options}",
+        file.path().display()
+    ))
+}
+
+/// A line as `consume --each json` writes it.
+fn exported(number: usize, body: &str) -> Value {
+    json!({ "body": body, "id": format!("ID{number}"), "born": 1_000_000 + number * 7, "queueId": 0 })
+}
+
+fn json_lines(messages: &[Value]) -> String {
+    messages
+        .iter()
+        .map(|message| format!("{message}\n"))
+        .collect()
+}
+
+#[test]
+fn lines_for_one_queue_go_in_batches_and_a_group_commits_many_at_once() {
+    let (lab, lines) = (counting_lab(), numbered_lines(3000));
+    assert_eq!(produce_file(&lab, "-b broker-a", &lines).status, 0);
+    let sends = send_requests(&lab);
+    assert!((1.0..600.0).contains(&sends), "{sends}");
+    let consume = |max| {
+        lab.ok(&format!(
+            "topic consume T -g G --each body --max {max} --idle 60"
+        ))
+    };
+    assert!(consume(2990) + &consume(10) == lines);
+    let commits = requests(&lab, &["update_consumer_offset"]);
+    assert!((1.0..600.0).contains(&commits), "{commits}");
+}
+
+#[test]
+fn an_import_goes_in_batches_that_keep_born_times_and_compress_large_bodies() {
+    let lab = counting_lab();
+    let body = |number: usize| format!("{number:04}").repeat(if number < 900 { 1 } else { 2000 });
+    let messages = Vec::from_iter((0..1000).map(|number| exported(number, &body(number))));
+    assert_eq!(
+        produce_file(&lab, "--each json", &json_lines(&messages)).status,
+        0
+    );
+    let sends = send_requests(&lab);
+    assert!((1.0..500.0).contains(&sends), "{sends}");
+    lab.stored("T", 1000);
+    let copies = lab.ok("topic consume T --each json");
+    assert_eq!(copies.lines().count(), 1000);
+    for (number, (line, original)) in copies.lines().zip(&messages).enumerate() {
+        let copy: Value = serde_json::from_str(line).unwrap();
+        for field in ["body", "id", "born"] {
+            assert_eq!(copy[field], original[field]);
+        }
+        assert_eq!(copy["sysFlag"] != 0, number >= 900, "{number}");
+        assert_eq!(copy["properties"].get("WAIT"), None);
+    }
+}
+
+#[test]
+fn a_refused_message_of_an_import_stops_only_those_behind_it() {
+    let lab = counting_lab();
+    lab.ok("topic alter T --set message.type=NORMAL --yes");
+    let mut messages = Vec::from_iter((0..100).map(|number| exported(number, "x")));
+    messages[70]["properties"] = json!({ "__SHARDINGKEY": "group" });
+    let run = produce_file(&lab, "--each json -o json", &json_lines(&messages));
+    let report: Value = serde_json::from_str(&run.out).unwrap();
+    assert_eq!(
+        (&report["sent"], &report["failed"]),
+        (&json!(70), &json!(30)),
+        "{run:?}"
+    );
+    lab.stored("T", 70);
+}
+
+#[test]
+fn under_a_quota_of_rate_no_batch_makes_other_sends_wait() {
+    let lab = counting_lab();
+    lab.ok("quota set topic T send.rate=1000");
+    assert_eq!(
+        produce_file(&lab, "-b broker-a", &numbered_lines(50)).status,
+        0
+    );
+    assert_eq!(requests(&lab, &["send_batch_message"]), 0.0);
+}
+
+/// Starts `topic consume T -g G` without an end.
+fn endless_consumer(lab: &Lab) -> (Going, BufReader<ChildStdout>) {
+    let mut command = tool();
+    command.args("topic consume T -g G --each body --idle 0 -n".split(' '));
+    let child = command
+        .arg(lab.name_server())
+        .stdout(Stdio::piped())
+        .spawn();
+    let mut going = Going(child.unwrap());
+    let out = BufReader::new(going.0.stdout.take().unwrap());
+    (going, out)
+}
+
+#[test]
+fn after_a_signal_a_group_goes_on_behind_the_last_line() {
+    let lab = counting_lab();
+    // More than a pipe holds, so that the signal comes in the middle.
+    let lines: String = (0..1000)
+        .map(|number| format!("{number:01000}\n"))
+        .collect();
+    assert_eq!(produce_file(&lab, "-b broker-a", &lines).status, 0);
+    let (mut going, mut out) = endless_consumer(&lab);
+    assert!(!out.fill_buf().unwrap().is_empty());
+    kill_process(Pid::from_child(&going.0), Signal::INT).unwrap();
+    let mut written = String::new();
+    out.read_to_string(&mut written).unwrap();
+    assert!(going.0.wait().unwrap().success());
+    lab.ok("topic produce T last");
+    let left = 1001 - written.lines().count();
+    let rest = lab.ok(&format!(
+        "topic consume T -g G --each body --max {left} --idle 60"
+    ));
+    assert!(written + &rest == lines + "last\n");
+}
+
+#[test]
+fn a_group_keeps_the_lines_that_it_has_written_to_a_closed_pipe() {
+    let lab = counting_lab();
+    let longer_than_a_pipe = "x".repeat(2 << 20);
+    let lines = format!("one\n{longer_than_a_pipe}\n");
+    assert_eq!(produce_file(&lab, "-b broker-a", &lines).status, 0);
+    let (mut going, out) = endless_consumer(&lab);
+    assert_eq!(out.lines().next().unwrap().unwrap(), "one");
+    assert!(going.0.wait().unwrap().success());
+    // The first line comes again too, unless a commit was due right behind it.
+    lab.ok("topic produce T last");
+    let next = lab.ok("topic consume T -g G --each body --max 2 --idle 60");
+    assert!(next.lines().any(|line| line == longer_than_a_pipe));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_group_keeps_the_lines_that_its_reader_has_left_in_the_pipe() {
+    let lab = counting_lab();
+    assert_eq!(produce_file(&lab, "-b broker-a", "one\ntwo\n").status, 0);
+    let mut command = tool();
+    command.args("topic consume T -g G --each body --max 2 --idle 60 -n".split(' '));
+    let child = command.arg(lab.name_server()).stdout(Stdio::piped());
+    let mut going = Going(child.spawn().unwrap());
+    let unread = going.0.stdout.take().unwrap();
+    WAIT.until("both lines are in the pipe", || {
+        rustix::io::ioctl_fionread(&unread).unwrap() == 8
+    });
+    drop(unread);
+    assert!(going.0.wait().unwrap().success());
+    lab.ok("topic produce T last");
+    let next = lab.ok("topic consume T -g G --each body --max 1 --idle 60");
+    assert_eq!(next, "one\n");
+}
+
+#[test]
+fn a_group_without_messages_ends_with_its_reader() {
+    let lab = counting_lab();
+    lab.ok("topic produce T one");
+    let (mut going, out) = endless_consumer(&lab);
+    assert_eq!(out.lines().next().unwrap().unwrap(), "one");
+    let status = WAIT.until("its end", || going.0.try_wait().unwrap());
+    assert!(status.success());
+}
+
+#[test]
+fn a_second_signal_ends_a_group_that_waits_for_its_reader() {
+    let lab = counting_lab();
+    assert_eq!(produce_file(&lab, "", &"x".repeat(2 << 20)).status, 0);
+    let (mut going, mut out) = endless_consumer(&lab);
+    assert!(!out.fill_buf().unwrap().is_empty());
+    for signal in [Signal::INT, Signal::TERM] {
+        kill_process(Pid::from_child(&going.0), signal).unwrap();
+    }
+    let status = WAIT.until("its end", || going.0.try_wait().unwrap());
+    assert!(!status.success());
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_full_disk_behind_standard_output_fails_each_form() {
+    let lab = counting_lab();
+    lab.ok("topic produce T one");
+    lab.stored("T", 1);
+    for form in ["text", "json", "body"] {
+        let mut command = tool();
+        command.args(["topic", "consume", "T", "--each", form, "-n"]);
+        let full = std::fs::File::create("/dev/full").unwrap();
+        let ended = command
+            .arg(lab.name_server())
+            .stdout(full)
+            .output()
+            .unwrap();
+        let errors = String::from_utf8_lossy(&ended.stderr);
+        assert!(
+            !ended.status.success() && errors.contains("No space left"),
+            "{form}: {errors}"
+        );
+    }
 }

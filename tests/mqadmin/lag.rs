@@ -195,3 +195,23 @@ fn messages_that_a_deployed_filter_has_dropped_do_not_wait_for_a_commit() {
     assert_eq!(member.pull(2), response::SUCCESS);
     assert!(lag()["lagMillis"].as_i64() > Some(0));
 }
+
+/// A new master has not filtered these messages itself either.
+#[test]
+fn dropped_messages_that_the_master_has_not_seen_raise_no_alarm() {
+    let lab = Lab::start(&[], 1);
+    lab.topic("T", 1);
+    let member = Member::join(lab.broker(0), "G", "*");
+    lab.ok("filter attach -g G -t T --where $.total=2");
+    lab.ok(r#"topic produce T {"total":2} {"total":3} {"total":4}"#);
+    lab.stored("T", 3);
+    let is_behind = || {
+        lab.line("cluster health --late 1 --stuck 1 --timeout 1s")
+            .out
+            .contains("stays behind")
+    };
+    member.commit(0);
+    WAIT.until("the alarm for the first message", is_behind);
+    member.commit(1);
+    assert!(!is_behind());
+}

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::deployed_filters::DIVISIBLE;
 use super::filter_scene::{A, Scene};
 use super::filters::modulo;
-use super::support::{exit, finish};
+use super::support::{WAIT, exit, finish};
 
 /// A module in binary form that keeps every message. A custom section of zeros, which costs no time to compile, gives
 /// it its size.
@@ -110,7 +110,8 @@ fn a_new_go_project_is_tested_built_and_deployed() {
         json!({ "region": "EU", "price": price, "padding": "x".repeat(bytes) }).to_string()
     };
     scene.runtime.block_on(async {
-        let producer = scene.client.producer("P").build().await.unwrap();
+        let producer = scene.client.producer("P").timeout(WAIT.0);
+        let producer = producer.build().await.unwrap();
         for (number, body) in (0..52)
             .map(|price| order(price, 300_000))
             .chain(std::iter::repeat_n(order(1, 2000), 3000))

@@ -18,6 +18,7 @@ const MODULES: &[&str] = &[
     "output/dry_run",
     "output",
     "options/times",
+    "options/units",
     "options/values",
     "options/period",
     "options/saved_contexts",

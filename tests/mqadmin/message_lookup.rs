@@ -159,10 +159,10 @@ fn a_failed_message_is_followed_through_retries_and_dead_letters() {
     let handled = "d=discarded e=consumed-on-retry";
     wait_for_locations(&lab, "T -k k", &[&format!("{states} {handled}"), "T retry"]);
     for consumer in consumers {
-        runtime.block_on(consumer.shutdown());
+        runtime.block_on(consumer.stop()).unwrap();
     }
-    let offline = format!("T queued a=passed b=passed c=retrying {handled}");
-    wait_for_locations(&lab, "-k k", &[&offline, "T retry"]);
+    // The master remembers the filters of the stopped groups.
+    wait_for_locations(&lab, "-k k", &[&format!("{states} {handled}"), "T retry"]);
 }
 
 #[test]
@@ -296,9 +296,22 @@ fn a_message_that_a_group_has_jumped_over_is_skipped_until_the_group_goes_back()
     lab.ok("send T second -k second");
     lab.stored("T", 2);
     seek("end");
-    states("first", "passed", "skipped");
+    states("first", "consumed", "skipped");
     states("second", "skipped", "skipped");
 
     lab.ok("group delete receiving");
     wait_for_locations(&lab, "T -k second", &["T queued pulling=skipped"]);
+}
+
+#[test]
+fn what_a_stopped_group_without_a_filter_has_passed_is_consumed() {
+    let lab = Lab::start(&[], 1);
+    lab.topic("T", 1);
+    lab.ok("topic produce T x -k key");
+    lab.ok("topic consume T -g G --max 1 --idle 60");
+    WAIT.until("the group has stopped", || {
+        lab.ok("group describe G --json")
+            .contains("\"members\": []")
+    });
+    wait_for_locations(&lab, "T --key key", &["T queued G=consumed"]);
 }

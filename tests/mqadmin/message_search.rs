@@ -71,8 +71,16 @@ fn a_search_an_export_and_a_tail_select_the_same_messages() {
             assert_eq!(shown, expected, "{command} {selection}");
         }
     }
-    let line = "consume FindSame -g FindSameGroup -s Third --sql n>26 --each body --max 1 --idle 0";
-    assert_eq!(lab.ok(line), "n-27\n");
+    let as_group = "consume FindSame -g FindSameGroup --each body --max 1";
+    let as_new_group = "consume FindSame -g FindNewGroup --each body --max 1 --sql n=3 --idle 0";
+    assert_eq!(lab.ok(as_new_group), "n-3\n");
+    lab.ok("group create FindSameGroup");
+    for selection in ["-s Third", "--sql n>26", "-s Third --sql n>26 --skip-rest"] {
+        let look = lab.line(&format!("{as_group} {selection}"));
+        assert!(look.status != 0 && look.err.contains("with -g"), "{look:?}");
+    }
+    let on_purpose = format!("{as_group} --sql n=27 --skip-rest --idle 0");
+    assert_eq!(lab.ok(&on_purpose), "n-27\n");
 }
 
 #[test]

@@ -62,6 +62,11 @@ fn the_help_fits_one_screen_and_a_wrong_guess_is_answered() {
         ("cluster alter --retention 7d", "--set fileReservedTime="),
         ("quota set --user U send.rate=1", "quota set user shop"),
         ("topic create T -c a=1", "use --set a=1"),
+        ("topic create -t T -c C", "mqadmin topic create Orders"),
+        ("topic update -t T -c C", "the name follows the verb"),
+        ("group create -g G -c C", "mqadmin group create billing"),
+        ("createTopic -t T -c C", "Did you mean topic create?"),
+        ("createGroup -g G -c C", "Did you mean group create?"),
     ] {
         let run = bare(guess);
         assert!(

@@ -196,17 +196,19 @@ fn problems_of_a_cluster_are_reported_with_reason_and_remedy() {
                 .any(|(k, what)| k == kind && what.contains(part))
         };
         (has("address not reached", &free.to_string())
-            && has("group without consumers", "LeftCG: 1 message waits")
-            && has("mixed subscriptions", "SplitCG"))
+            && has("group without consumers", "LeftCG: 1 message waits"))
         .then_some(found)
     });
+    // The subscriptions have only just begun to differ, as in a rolling release.
     assert!(
-        !found.iter().any(|(kind, _)| kind == "clocks apart"),
+        !found
+            .iter()
+            .any(|(kind, _)| kind == "clocks apart" || kind == "mixed subscriptions"),
         "{found:?}"
     );
     WAIT.until("the same as text", || {
         let text = lab.line("clusterDiagnose").out;
-        let told = text.contains("ERROR mixed subscriptions: group SplitCG");
+        let told = text.contains(" group without consumers: ");
         (told && text.contains("\n  remedy: ")).then_some(())
     });
     WAIT.until("the members", || {

@@ -31,6 +31,7 @@ const ELSEWHERE: &[&str] = &[
     "cleanBrokerMetadata/",
     "clusterDiagnose/0: .findings[].message",
     "console/",
+    "dryRun/0: .effect",
     "dryRun/0: .resizes",
     "consumed/0: .remark",
     "filterAttach/0: .trial",
@@ -50,6 +51,7 @@ const ELSEWHERE: &[&str] = &[
     "haStatus/",
     "message/0: .bodyHex",
     "queryMsgById/4: ",
+    "storeDump/0: .bodyHex",
     "replica/",
     "send/0: .created",
     "send/0: .duplicates",
@@ -663,11 +665,6 @@ fn members(lab: &Lab, book: &mut Book, first: &str) {
         &["consumerProgress"],
     );
     book.take(Kept::OnlyLoose(&["#"]), &["status", "statsAll"]);
-    let mixed = [
-        "ERROR mixed subscriptions: group SnapMixCG",
-        "  why:    if their topics differ",
-    ];
-    book.take(Kept::Only(&mixed), &["clusterDiagnose"]);
     let line = "resetOffsetByTime -g SnapCG -t Snap -s now";
     WAIT.until("an offset in every queue", || {
         (lab.line(line).status == 0).then_some(())

@@ -2,11 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use minimq_client::{Client, Message, TransactionState};
 use minimq_testkit::{Mount, Program, skip};
+use serde_json::Value;
 use tempfile::TempDir;
 
 use super::backup::{bodies, files, fill, is_refused, plain, start};
-use super::support::{Lab, WAIT, bare, finish, tool};
+use super::support::{Lab, WAIT, bare, commit, finish, runtime, tool};
 use crate::broker_process::broker_command;
 
 const FILE_SIZE: i64 = 65_536;
@@ -214,6 +216,12 @@ fn a_gap_or_another_history_ends_the_standby_and_keeps_its_copy() {
         "has deleted its log",
     );
     assert_eq!(files(&sites.copy), before);
+
+    let forced = sites
+        .first
+        .verb_json(&sites.standby("promote --force --yes"));
+    assert_eq!(forced["fenced"], true);
+    is_refused(sites.first.line("send T refused"), "this site is fenced");
 }
 
 #[test]
@@ -229,9 +237,10 @@ fn a_lost_site_needs_force_and_is_fenced_when_it_returns() {
     );
     is_refused(bare(&promote), "add --force");
     let forced = bare(&format!("{promote} --force"));
-    // The commands between backticks: one fences the first site, and one shows what was not copied.
+    // The commands between backticks: one fences the first site, and one sends what was not copied.
     let advice = Vec::from_iter(forced.out.split('`').skip(1).step_by(2));
-    assert_eq!(texts(&sites.start_second(), "T"), ["copied"]);
+    let second = sites.start_second();
+    assert_eq!(texts(&second, "T"), ["copied"]);
 
     sites.first.ok(&format!(
         "{} --yes",
@@ -240,15 +249,134 @@ fn a_lost_site_needs_force_and_is_fenced_when_it_returns() {
     is_refused(sites.first.line("send T refused"), "this site is fenced");
     drop(sites.first);
     let store = sites.folder.path().join("first/broker-a");
-    let dump = bare(
-        &advice[1]
-            .trim_start_matches("mqadmin ")
-            .replace("STORE", store.to_str().unwrap()),
+    let resend = advice[1].trim_start_matches("mqadmin ");
+    second.ok(&resend.replace("STORE", store.to_str().unwrap()));
+    second.stored("T", 2);
+    assert_eq!(texts(&second, "T"), ["copied", "only-there"]);
+}
+
+/// The fields of a topic's messages that a copy keeps.
+fn exported(lab: &Lab, topic: &str) -> Vec<[Value; 7]> {
+    let out = lab.ok(&format!("consume {topic} --each json"));
+    let kept = |line: &str| {
+        let message: Value = serde_json::from_str(line).unwrap();
+        ["id", "born", "queueId", "tags", "keys", "body", "bodyHex"]
+            .map(|field| message[field].clone())
+    };
+    out.lines().map(kept).collect()
+}
+
+#[test]
+fn the_messages_that_only_a_lost_site_has_are_sent_again_unchanged() {
+    let sites = Sites::new();
+    let first = &sites.first;
+    first.topic("Paid", 2);
+    first.send("T", "copied", "");
+    first.stored("T", 1);
+    sites.catch_up();
+    let from = sites.first.verb_json(&sites.standby("describe"))["end"].clone();
+    let second = sites.drill("drill");
+
+    let client = runtime();
+    let undecided = client.block_on(async {
+        let client = Client::connect(first.name_server()).await.unwrap();
+        let producer = client
+            .producer("P")
+            .transaction_checker(|_| async { TransactionState::Unknown });
+        let producer = producer.build().await.unwrap();
+        let compressed = "sku ".repeat(5000).into_bytes();
+        for body in [b"\x08\x96\x01\xff\xfe".to_vec(), compressed] {
+            let message = Message::new("T", body).tag("A").key("k");
+            producer.send(message).await.unwrap();
+        }
+        let begin = async |body| producer.begin(Message::new("Paid", body)).await.unwrap();
+        begin("committed").await.commit().await.unwrap();
+        begin("rolled back").await.rollback().await.unwrap();
+        begin("undecided").await
+    });
+    first.ok("send T later --after 10d");
+    first.ok("group create G");
+    commit(first, "G", "T", 0);
+    first.ok("group skip G -t T -b broker-a --queue 0 --offset 0 --dead-letter --yes");
+    first.stored("T", 3);
+    first.stored("Paid", 1);
+    first.topic("New", 1);
+    first.send("New", "new", "");
+
+    let store = sites.folder.path().join("first/broker-a");
+    let source = format!("{} --from {from} --while-running", store.display());
+    let resend = format!("standby resend {source} --yes");
+    is_refused(second.line(&resend), "this site lacks New");
+    is_refused(
+        second.line(&format!("{resend} -t T").replace(&format!("--from {from}"), "--from 9999999")),
+        "before --from",
     );
+    let inside = from.as_i64().unwrap() + 1;
+    is_refused(
+        second.line(&resend.replace(&format!("--from {from}"), &format!("--from {inside}"))),
+        "inside the record",
+    );
+    is_refused(
+        second.line(&format!("{resend} -t Nope")),
+        "no message for Nope",
+    );
+    second.topic("New", 1);
+    let sent = second.line(&resend);
     assert!(
-        dump.out.contains("only-there") && !dump.out.contains("copied"),
-        "{dump:?}"
+        sent.out.contains("1 for New, 1 for Paid, 3 for T"),
+        "{sent:?}"
     );
+    assert!(sent.err.contains("1 transaction had not ended"), "{sent:?}");
+    for (topic, count) in [("T", 3), ("Paid", 1), ("New", 1)] {
+        second.stored(topic, count);
+        assert_eq!(exported(&second, topic), exported(first, topic));
+    }
+    let timers = |lab: &Lab| {
+        let timers = lab.verb_json("timer list T");
+        Vec::from_iter(
+            timers
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|timer| [timer["id"].clone(), timer["due"].clone()]),
+        )
+    };
+    assert_eq!(timers(&second), timers(first));
+    drop(undecided);
+
+    // `topic produce` reads a dump too.
+    let dump = sites.folder.path().join("dump");
+    std::fs::write(&dump, bare(&format!("storeDump {source} -t T --json")).out).unwrap();
+    second.topic("Copy", 1);
+    second.ok(&format!(
+        "topic produce Copy --each json -f {}",
+        dump.display()
+    ));
+    second.stored("Copy", 2);
+    assert_eq!(exported(&second, "Copy"), exported(first, "T")[1..]);
+}
+
+#[test]
+fn a_standby_without_room_for_old_and_new_files_deletes_the_old_ones_first() {
+    let Some(disk) = Mount::new(&["-t", "tmpfs", "-o", "size=1m", "tmpfs"]) else {
+        return skip("no right to mount a tmpfs");
+    };
+    let sites = Sites {
+        copy: disk.path().join("broker-a"),
+        ..Sites::new()
+    };
+    // The disk holds 16 files, and each of these messages takes one.
+    fill(&sites.first, "T", 12);
+    sites.catch_up();
+    sites.expire_files();
+    fill(&sites.first, "T", 6);
+    let followed = sites.first.line(&sites.standby("follow --once"));
+    assert!(
+        followed.status == 0 && followed.err.contains("deleted first"),
+        "{followed:?}"
+    );
+    let newest = |lab: &Lab| bodies(lab, "T").pop();
+    assert_eq!(newest(&sites.drill("drill")), newest(&sites.first));
 }
 
 #[test]

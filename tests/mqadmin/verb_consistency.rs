@@ -104,7 +104,7 @@ const WITH_MESSAGES: &str = "
     filter detach -g LONG -t T; filter delete price
     group pause LONG; group resume LONG; group list; group describe G; group delete LONG
     dlq list; dlq list G; dlq show G; dlq discard G -k bad1; dlq replay G --all
-    quota set topic LONG send.rate=5; quota list; quota unset topic LONG send.rate
+    transaction list T; quota set topic LONG send.rate=5; quota list; quota unset topic LONG send.rate
     archive describe; topic purge T; topic delete LONG; broker elect broker-a
     standby forget -b broker-a; cluster fence; cluster fence --undo";
 
@@ -113,12 +113,14 @@ const WITH_USERS: &str = "
     user check app Pub Topic:T
     user alter app --status disable; user revoke app Pub Topic:LONG; user delete app";
 
-/// These need a second set, an archive, a standby or a home folder, so most show an error here.
+/// These need a second set, an archive, a standby, a transaction or a home folder, so most show an error here.
 const UNPREPARED: &str = "
     broker drain broker-a; broker retire broker-a; archive list none; archive verify; \
     archive export none -t T; archive recover -t T
     archive adopt -b broker-a; archive orphans -b broker-a; archive clean -b broker-a
     standby follow none --dry-run; standby describe none; standby drill none other; standby promote none
+    standby resend none --from 0
+    transaction commit T -k none; transaction rollback T -g none
     context list; context describe a; context add a; context use a; context unset; context delete a";
 
 fn lines(script: &str) -> impl Iterator<Item = String> {
@@ -248,13 +250,19 @@ fn tags_and_last_select_the_same_messages_in_every_verb_and_bodies_come_first() 
 }
 
 #[test]
-fn times_take_units() {
+fn times_and_sizes_take_units() {
     let lab = Lab::shared();
     lab.topic("Units", 1);
     let changed = lab.ok("topic alter Units --retention 2d --set dedup.window=2m --timeout 1m");
     assert_has(
         &changed,
         "dedup.window: (not set) -> 120\n  reserve.time: (not set) -> 48\n",
+    );
+    lab.ok("updateTopic -t Units -c DefaultCluster --patch -a +dedup.window=3m,+send.bytes=1MiB");
+    let changed = lab.ok("topic alter Units --set log.bytes=1GB --unset dedup.window");
+    assert_has(
+        &changed,
+        "dedup.window: 180 -> (not set)\n  log.bytes: (not set) -> 1073741824\n",
     );
     lab.ok(&format!("topic produce Units later --delay 10m -k {LONG}"));
     // The key does not fit its column, and follows in full.
@@ -343,6 +351,11 @@ fn errors_are_plain_sentences_on_a_terminal() {
         ),
         (&open, "topic consume Nope", "There is no topic Nope."),
         (&open, "topic create a!b", "Use letters, digits, - and _."),
+        (
+            &open,
+            "topic delete a@b --yes",
+            "Use letters, digits, - and _.",
+        ),
         (&open, "group create a!b", "Use letters, digits, - and _."),
         (&open, "topic create T -c Nope", "There is no cluster Nope."),
         (&open, "user add alice -p alice-hidden", "Users are off."),

@@ -71,7 +71,12 @@ fn the_supplied_file_shows_keys_that_exist() {
     }
     let server = NameServer::start_in(
         folder,
-        &["kvConfigPath=kv.json", "logDir="],
+        &[
+            "kvConfigPath=kv.json",
+            "logDir=",
+            "tls.server.certPath=",
+            "tls.server.keyPath=",
+        ],
         &arguments[..2],
     );
     let log = server.program.log();

@@ -616,4 +616,6 @@ fn clients_of_a_gateway_stay_refused_while_a_protected_set_is_down() {
     let left = brokers.call(with_fields(request::UNREGISTER_BROKER, &protected));
     assert_eq!(left.code, response::SUCCESS);
     assert_eq!(change(), response::NO_PERMISSION);
+    let listing = Command::request(request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER);
+    assert_eq!(gateway.call(listing).code, response::NO_PERMISSION);
 }

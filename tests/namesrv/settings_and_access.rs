@@ -6,7 +6,7 @@ use minimq_protocol::body::KvTable;
 use minimq_protocol::code::{request, response};
 
 use super::harness::{
-    Broker, DELETE_KV_CONFIG_BY_VALUE, GET_KV_CONFIG_BY_VALUE, NameServer, Peer, WAIT, with_fields,
+    Broker, DELETE_KV_CONFIG_BY_VALUE, GET_KV_CONFIG_BY_VALUE, NameServer, Peer, with_fields,
 };
 
 fn text(body: &[u8]) -> String {
@@ -267,7 +267,7 @@ fn a_change_that_cannot_be_stored_is_answered_with_the_reason() {
 }
 
 #[test]
-fn with_access_control_only_signed_requests_change_anything() {
+fn with_access_control_only_signed_requests_change_or_list_anything() {
     let folder = tempfile::tempdir().unwrap();
     let accounts = folder.path().join("plain_acl.yml");
     std::fs::write(
@@ -359,7 +359,26 @@ fn with_access_control_only_signed_requests_change_anything() {
             .code,
         0
     );
-    // Reading needs no signature.
+    for code in [
+        request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER,
+        request::GET_TOPICS_BY_CLUSTER,
+        request::GET_SYSTEM_TOPIC_LIST_FROM_NS,
+        request::GET_UNIT_TOPIC_LIST,
+        request::GET_HAS_UNIT_SUB_TOPIC_LIST,
+        request::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST,
+        request::GET_KV_CONFIG,
+        request::GET_KVLIST_BY_NAMESPACE,
+        request::GET_NAMESRV_CONFIG,
+        request::GET_PROXIES,
+    ] {
+        let read = with_fields(code, &[("cluster", "c"), ("namespace", "N"), ("key", "k")]);
+        let answer = peer.call(signed(&read, "UserAccount", "user-secret"));
+        assert_eq!(answer.code, 0, "{code}");
+        let answer = peer.call(signed(&read, "NobodyAtAll", "x"));
+        assert!(answer.remark().contains("aclFile"), "{code}");
+        assert!(peer.call(read).remark().contains("No accessKey"), "{code}");
+    }
+    // Routes need no signature.
     assert!(peer.route("TX").is_some());
     assert_eq!(
         peer.call(Command::request(request::GET_BROKER_CLUSTER_INFO))
@@ -403,18 +422,4 @@ fn every_code_that_is_served_declares_what_it_needs() {
         served("aclEnable=false"),
         "see namesrv/src/handler/access.rs"
     );
-}
-
-#[test]
-fn an_open_server_warns_once() {
-    let server = NameServer::start(&["bindAddress=0.0.0.0"]);
-    assert!(
-        !server.program.log().contains("aclEnable=false"),
-        "--listen 127.0.0.1 counts"
-    );
-    let folder = tempfile::tempdir().unwrap();
-    let server = NameServer::start_in(folder, &[], &["--listen", "0.0.0.0:0"]);
-    WAIT.until("the warning", || {
-        (server.program.log().matches("aclEnable=false").count() == 1).then_some(())
-    });
 }

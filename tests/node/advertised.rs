@@ -78,7 +78,7 @@ async fn the_route_and_the_companys_certificate_stay_when_the_master_stops() {
 }
 
 /// The HTTP status of the check that a load balancer makes.
-fn serving_status(address: &str) -> String {
+pub(super) fn serving_status(address: &str) -> String {
     let mut stream = std::net::TcpStream::connect(address).unwrap();
     stream.write_all(b"GET /servingz HTTP/1.0\r\n\r\n").unwrap();
     let status_at = "HTTP/1.0 ".len();

@@ -92,3 +92,37 @@ fn a_node_needs_no_advertised_address_and_logs_clients_without_tls_once_for_each
     );
     assert_says(&log, &["tls.server.mode=permissive"]);
 }
+
+#[test]
+fn a_node_shows_listings_and_settings_only_to_users_and_each_only_its_own_topics() {
+    let machines = Machines::one();
+    for topic in ["Orders", "Layoffs"] {
+        machines.ok(&format!("topic create {topic}"));
+    }
+    machines.ok("user create shop -p secret-of-shop");
+    machines.ok("user grant shop Pub Topic:Orders");
+    for address in [machines.address(0), gateway(&machines, 0)] {
+        let run =
+            |line: &str| machines.run_bare(&format!("{line} -n {address} --tls-ca cluster.ca.pem"));
+        let as_shop = |line: &str| {
+            run(&format!(
+                "{line} --access-key shop --secret-key secret-of-shop"
+            ))
+        };
+        for line in [
+            "topicList",
+            "getNamesrvConfig",
+            "kvList -s ORDER_TOPIC_CONFIG",
+            "getSyncStateSet -b broker-a",
+        ] {
+            assert_eq!(run(line).status, exit::REFUSED, "{line} at {address}");
+            assert_eq!(as_shop(line).status, 0, "{line} at {address}");
+        }
+        assert_eq!(run("topicRoute -t Orders").status, 0);
+        let topics = as_shop("topicList").out;
+        assert!(
+            topics.contains("Orders") && !topics.contains("Layoffs"),
+            "{topics}"
+        );
+    }
+}

@@ -154,7 +154,9 @@ fn an_insecure_node_takes_a_key_later() {
     machines.start_all(&[0], "--key cluster.key");
     machines.assert_has("T", &["open"]);
     assert_eq!(
-        machines.run_bare("topic produce T unsigned --tls").status,
+        machines
+            .run_bare("topic produce T unsigned --tls-ca cluster.ca.pem")
+            .status,
         exit::REFUSED
     );
 }
@@ -174,7 +176,7 @@ fn three_more_machines_join_as_a_second_set_and_take_the_users_of_the_first() {
     machines.lose(3);
     machines.start_again(3);
     let send = format!(
-        "sendMessage -t T -b {second} -i 0 -p second --access-key shop --secret-key secret-of-shop --tls"
+        "sendMessage -t T -b {second} -i 0 -p second --access-key shop --secret-key secret-of-shop --tls-ca cluster.ca.pem"
     );
     WAIT.until("the second set takes it", || {
         machines.run_bare(&send).status == 0

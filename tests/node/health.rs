@@ -95,6 +95,8 @@ fn a_set_that_waits_for_a_lost_node_gets_the_command_that_ends_the_wait() {
     );
     machines.node(behind).stop();
     machines.eventually("topic produce T on-two-nodes");
+    // The stopped name server misses this change, so the one beside the broker without users will lead.
+    machines.eventually("topic create U");
     for machine in [master, emptied] {
         machines.node(machine).kill();
     }

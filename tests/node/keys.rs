@@ -37,7 +37,7 @@ fn a_key_is_rotated_while_the_cluster_serves() {
             .unwrap()
     };
     let as_old_server = format!(
-        "--access-key node-{} --secret-key {} --tls",
+        "--access-key node-{} --secret-key {} --tls-ca cluster.ca.pem",
         value("used.id="),
         value("used.secret=")
     );
@@ -63,7 +63,7 @@ fn a_new_key_replaces_a_lost_one_and_the_users_stay() {
     machines.assert_has("T", &["kept"]);
     assert_eq!(
         machines
-            .run_bare("user list --credentials new.admin.yml --tls")
+            .run_bare("user list --credentials new.admin.yml --tls-ca cluster.ca.pem")
             .status,
         exit::REFUSED
     );

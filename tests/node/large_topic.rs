@@ -1,5 +1,7 @@
 //! One topic grows without end: its quota, the warning of health, and the way out of the disks that it has filled.
 
+use std::path::Path;
+
 use minimq_client::{Error, Message, Producer};
 use minimq_protocol::refusal::RefusalKind;
 use minimq_testkit::{Mount, skip};
@@ -14,7 +16,7 @@ async fn producer(machines: &Machines) -> Producer {
     producer.build().await.unwrap()
 }
 
-/// Sends to `Big` until it is refused for this reason. Returns the bytes of the bodies that may have been stored.
+/// Sends to `Big` until it is refused for this reason. Returns the bytes of the confirmed bodies.
 async fn send_until(producer: &Producer, size: usize, kind: RefusalKind) -> (usize, Error) {
     let mut sent = 0;
     WAIT.until_async("a refusal", async || {
@@ -57,6 +59,68 @@ async fn a_topic_keeps_to_its_bytes_through_a_failover_and_a_restart() {
     machines.ok(&commands_of(limited.unwrap())[0]);
     let (sent, _) = send_until(&producer, 20_000, RefusalKind::Quota).await;
     assert!(sent.abs_diff(LIMIT) < LIMIT / 10, "{sent}");
+}
+
+/// As another program would.
+fn fill_to_percent(disk: &Path, percent: u64) {
+    let space = rustix::fs::statvfs(disk).unwrap();
+    let blocks = space.f_bavail - space.f_blocks * (100 - percent) / 100;
+    std::fs::write(
+        disk.join("other"),
+        vec![1; (blocks * space.f_frsize) as usize],
+    )
+    .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn by_default_only_the_topic_that_fills_the_disk_is_refused() {
+    // The portable calls reserve no room for a log file.
+    if minimq_common::system::is_portable() {
+        return;
+    }
+    let Some(disk) = Mount::new(&["-t", "tmpfs", "-o", "size=32m", "tmpfs"]) else {
+        return skip("no right to mount a tmpfs");
+    };
+    let mut machines = Machines::new(1);
+    std::os::unix::fs::symlink(disk.path(), machines.path("data-0")).unwrap();
+    machines.start_all(
+        &[0],
+        "--key cluster.key --set diskSpaceWarningLevelRatio=90 --set mappedFileSizeCommitLog=1048576",
+    );
+    machines.ok("topic create Big");
+    machines.ok("topic create Orders");
+    // The broker measures once a second, and a test's disk fills much faster than a real one.
+    machines.ok("quota set topic Big send.bytes=4MB");
+    let producer = producer(&machines).await;
+    let refusal = WAIT
+        .until_async("the refusal", async || {
+            let (_, refusal) = send_until(&producer, 64 << 10, RefusalKind::Quota).await;
+            Some(refusal.to_string()).filter(|refusal| !refusal.contains("send.bytes"))
+        })
+        .await;
+    assert_says(&refusal, &["topic Big holds most of the log"]);
+    machines.ok("topic produce Orders goes-on");
+
+    machines.node(0).kill();
+    machines.start_again(0);
+    let finding = WAIT.until("the finding", || {
+        let mut findings = findings_in(&machines.run("cluster health --json")).into_iter();
+        findings
+            .find(|found| found["kind"] == "topic fills the disk" && found["severity"] == "error")
+    });
+    assert_says(finding["what"].as_str().unwrap(), &["topic Big"]);
+    assert!(
+        finding["remedy"]
+            .as_str()
+            .unwrap()
+            .starts_with("removing one topic's bytes needs an archive"),
+        "{finding}"
+    );
+    assert_eq!(
+        send_until(&producer, 64 << 10, RefusalKind::Quota).await.0,
+        0
+    );
+    machines.ok("topic produce Orders after-the-restart");
 }
 
 /// The commands of a section of the manual.
@@ -109,21 +173,28 @@ async fn the_manual_leads_out_of_disks_that_one_topic_has_filled() {
     machines.ok("topic produce Orders later -k reminder --delay 1h");
     let producer = producer(&machines).await;
 
+    // A send that a quota refuses waits for its whole timeout, so only these sends get a long one.
+    let client = machines.client("shop", "secret-of-shop").await;
+    let patient = client.producer("patient").compress_from(usize::MAX);
+    let patient = patient.timeout(WAIT.0).build().await.unwrap();
     for _ in 0..11 {
-        producer
-            .send(Message::new("Big", vec![1; 3 << 20]))
-            .await
-            .unwrap();
+        let message = Message::new("Big", vec![1; 3 << 20]);
+        patient.send(message).await.unwrap();
     }
     let warning = WAIT.until("the early warning", || {
         let mut findings = findings_in(&machines.run("cluster health --json")).into_iter();
         findings.find(|found| found["kind"] == "topic fills the disk")
     });
     machines.ok(&commands_of(&warning)[0]);
-    send_until(&producer, 3 << 20, RefusalKind::Quota).await;
+    send_until(&producer, 256 << 10, RefusalKind::Quota).await;
     machines.ok("topic produce Orders beside-the-quota");
     machines.ok("quota unset topic Big log.bytes");
-    send_until(&producer, 3 << 20, RefusalKind::DiskFull).await;
+    let (_, refusal) = send_until(&producer, 256 << 10, RefusalKind::Quota).await;
+    assert_says(&refusal.to_string(), &["topic Big holds most of the log"]);
+    machines.ok("topic produce Orders in-the-reserve");
+    for disk in [&a, &b, &c] {
+        fill_to_percent(disk.path(), 92);
+    }
     WAIT.until("all sends to be refused", || {
         machines
             .run("cluster health --json")
@@ -143,8 +214,11 @@ async fn the_manual_leads_out_of_disks_that_one_topic_has_filled() {
     });
     machines.ok(back_to_normal);
     machines.eventually("topic produce Orders after");
-    let unread = machines.ok("topic consume Orders -g billing --max 3 --idle 60");
-    assert_says(&unread, &["unread", "beside-the-quota", "after"]);
+    let unread = machines.ok("topic consume Orders -g billing --max 4 --idle 60");
+    assert_says(
+        &unread,
+        &["unread", "beside-the-quota", "in-the-reserve", "after"],
+    );
     assert_says(&machines.ok("dlq show billing"), &["dead"]);
     assert_says(&machines.ok("timer list Orders"), &["reminder"]);
 }

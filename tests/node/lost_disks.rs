@@ -53,7 +53,9 @@ fn each_machine_is_replaced_in_turn_and_no_empty_disk_revives_the_first_password
         ] {
             assert_eq!(
                 machines
-                    .run_bare(&format!("{line} --credentials first.yml --tls"))
+                    .run_bare(&format!(
+                        "{line} --credentials first.yml --tls-ca cluster.ca.pem"
+                    ))
                     .status,
                 exit::REFUSED,
                 "{line}"
@@ -86,10 +88,26 @@ fn two_empty_disks_found_no_second_cluster() {
         .node(0)
         .wait_for_line("remove the Raft log of each");
     assert!(!machines.is_ready(0) && !machines.is_ready(1));
+    let health = machines.run("cluster health").out;
+    assert!(!health.contains("to empty a node"), "{health}");
+    machines.lose(1);
+    WAIT.until("health names the way out", || {
+        machines
+            .run("cluster health")
+            .out
+            .contains("If two disks are lost")
+    });
+    let election = machines.run(&format!(
+        "broker elect {} --force --yes",
+        machines.broker(2)
+    ));
+    assert_says(
+        &election.err,
+        &["no election is possible", "cluster health"],
+    );
 
     // The remedy of docs/reference/nodes.md.
     machines.lose(0);
-    machines.lose(1);
     machines.node(2).kill();
     std::fs::remove_dir_all(machines.path("data-2/namesrv")).unwrap();
     std::fs::remove_file(machines.path("data-2/node.properties")).unwrap();

@@ -18,6 +18,7 @@ mod second_site;
 mod settings;
 mod shrinking;
 mod slow_disks;
+mod starting;
 mod three_nodes;
 mod upgrade;
 
@@ -35,8 +36,8 @@ use crate::mqadmin::support::{Run, WAIT, exit, finish, tool};
 const READY: &str = "mini-MQ is ready";
 const SMALL_LOG: &str = "--set mappedFileSizeCommitLog=8388608";
 /// Small index files, and no refusal of a disk that other tests have filled.
-const SMALL: &str = "--set maxHashSlotNum=5000 --set maxIndexNum=40000 --set diskSpaceWarningLevelRatio=100 \
-    --set diskSpaceCleanForciblyRatio=100";
+const SMALL: &str =
+    "--set maxHashSlotNum=5000 --set maxIndexNum=40000 --set diskSpaceWarningLevelRatio=100";
 const PORTS_PER_NODE: u16 = 20;
 // Distances from a node's first port, which is that of its name server.
 const PROXY_OFFSET: u16 = 4;

@@ -28,7 +28,7 @@ fn create_public(machines: &Machines, folder: &str) {
 #[test]
 fn the_folders_of_a_node_a_backup_and_a_restore_are_private() {
     let machines = Machines::one();
-    machines.ok("backup saved");
+    machines.ok("backup saved --without-users");
     machines.ok("restore saved restored");
     assert_mode(
         &machines,

@@ -199,12 +199,14 @@ fn a_security_variable_covers_all_roles_of_a_laptop() {
     let mut command = machines.laptop_command(&format!("{SMALL} {SMALL_LOG}"));
     command.env("MINIMQ_TLS_SERVER_MODE", "enforcing");
     machines.launch(vec![command]);
+    std::fs::write(machines.path("tls.conf"), "tls.client.authServer=false").unwrap();
     for line in [
         "getNamesrvConfig".to_owned(),
+        "topic create T".to_owned(),
         format!("getBrokerConfig -b {}", machines.broker(0)),
     ] {
         assert_ne!(machines.run_bare(&line).status, 0, "{line}");
-        machines.unsigned(&format!("{line} --tls"));
+        machines.unsigned(&format!("{line} --tls-config tls.conf"));
     }
 }
 

@@ -78,8 +78,7 @@ impl Scene {
     async fn send_until(&self, what: &str, is_done: impl Fn() -> bool) {
         let attempt = Within::seconds(90).attempt_async(async || {
             let sent = self.producer.send(Message::new("T", "one")).await;
-            sent.is_ok_and(|receipt| receipt.status == minimq_client::SendStatus::Stored)
-                && is_done()
+            sent.is_ok() && is_done()
         });
         assert!(attempt.await.is_some(), "{what}");
     }

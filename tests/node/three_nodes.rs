@@ -61,25 +61,28 @@ fn three_nodes_have_users_tls_and_a_catalog_and_say_how_to_use_them() {
             .status,
         0
     );
-    let in_other_group =
-        machines.run_bare(&format!("topic consume Orders -g other {as_shop} --tls"));
+    let in_other_group = machines.run_bare(&format!(
+        "topic consume Orders -g other {as_shop} --tls-ca cluster.ca.pem"
+    ));
     assert_eq!(in_other_group.status, exit::REFUSED, "{in_other_group:?}");
     machines.ok("topic create Salaries");
     assert_says(
         &machines
-            .run_bare(&format!("topic produce Salaries none {as_shop} --tls"))
+            .run_bare(&format!(
+                "topic produce Salaries none {as_shop} --tls-ca cluster.ca.pem"
+            ))
             .err,
         &["no permission"],
     );
     assert_eq!(
         machines
-            .run_bare("topic produce Orders unsigned --tls")
+            .run_bare("topic produce Orders unsigned --tls-ca cluster.ca.pem")
             .status,
         exit::REFUSED
     );
     assert_eq!(
         machines
-            .run_bare("updateKvConfig -s a -k b -v c --tls")
+            .run_bare("updateKvConfig -s a -k b -v c --tls-ca cluster.ca.pem")
             .status,
         exit::REFUSED
     );
@@ -160,11 +163,10 @@ async fn no_send_fails_while_all_nodes_are_restarted_by_sigterm() {
     let mut sent = Vec::new();
     while !restarts.is_finished() {
         sent.push(sent.len().to_string());
-        let receipt = producer
+        producer
             .send(Message::new("T", sent[sent.len() - 1].clone()))
             .await
             .unwrap();
-        assert_eq!(receipt.status, minimq_client::SendStatus::Stored);
     }
     restarts
         .await
@@ -287,7 +289,6 @@ fn only_the_proxy_shows_the_certificate_of_the_operator() {
 
     let trusting = ClientTls::from_keys(|key| match key {
         "tls.client.trustCertPath" => Some(machines.path("own.pem").display().to_string()),
-        "tls.test.mode.enable" => Some("false".to_owned()),
         _ => None,
     })
     .to_rustls()

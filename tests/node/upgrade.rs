@@ -53,7 +53,7 @@ impl Group {
         }
         // After a timeout, the ledger names what is missing.
         let _ = WAIT.attempt(|| self.ledger.lock().is_complete());
-        self.consumer.shutdown().await;
+        _ = self.consumer.stop().await;
         self.ledger.lock().check();
     }
 }

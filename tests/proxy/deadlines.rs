@@ -7,6 +7,7 @@ use std::time::Duration;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::POLLING_TIMEOUT;
+use minimq_protocol::refusal::{self, RefusalKind};
 use minimq_proxy::internal::{self, Timings};
 use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
 use minimq_testkit::Keys;
@@ -21,6 +22,8 @@ const BROKERS: [&str; 3] = ["a", "b", "c"];
 struct EmptyCluster {
     polls: AtomicUsize,
     routes: AtomicUsize,
+    /// So many polls find a broker that is still searching.
+    searching_polls: usize,
 }
 
 impl Service for EmptyCluster {
@@ -31,7 +34,9 @@ impl Service for EmptyCluster {
     fn request(&self, (): &mut (), command: Command, answers: &mut Answers<'_>) {
         let mut answer = Command::response_to(&command, response::SUCCESS);
         if command.code == request::POP_MESSAGE {
-            self.polls.fetch_add(1, Ordering::Relaxed);
+            if self.polls.fetch_add(1, Ordering::Relaxed) < self.searching_polls {
+                answer = answer.with_ext(refusal::FIELD, RefusalKind::Searching.name());
+            }
             answer.code = POLLING_TIMEOUT;
         } else if command.code == request::GET_ROUTEINFO_BY_TOPIC {
             self.routes.fetch_add(1, Ordering::Relaxed);
@@ -76,6 +81,29 @@ async fn a_receive_asks_no_further_broker_close_to_its_deadline() {
             "{deadline}"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_receive_is_empty_only_when_no_broker_is_searching() {
+    let cluster = Arc::new(EmptyCluster {
+        searching_polls: BROKERS.len() + 1,
+        ..EmptyCluster::default()
+    });
+    let config = ServerConfig::new("127.0.0.1:0".parse().unwrap());
+    let server = Server::bind(config, cluster.clone()).unwrap().spawn();
+    let timings = Timings {
+        poll_grace: Duration::from_secs(60),
+        name_server_timeout: Duration::from_secs(60),
+        short_timeout: Duration::from_secs(60),
+        ..Timings::default()
+    };
+    let keys = Keys::proxy().set("namesrvAddr", server.local_addr());
+    let proxy = internal::start(&keys.config(), timings).unwrap();
+    let sdk = Sdk::connect(&proxy.local_addr().to_string(), "one").await;
+    sdk.with("grpc-timeout", "60S")
+        .gets_nothing(&receive_request("G", "T"))
+        .await;
+    assert_eq!(cluster.polls.load(Ordering::Relaxed), 3 * BROKERS.len());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,4 @@
-//! A topic with `dedup.window` on two broker sets.
+//! Deduplication on two broker sets.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,12 +13,12 @@ use minimq_testkit::Keys;
 use super::sdk::*;
 use super::{WAIT, cluster, start};
 
-const CREATE_TOPIC: &str = "updateTopic -c DefaultCluster -t T -r 2 -w 2 -a +dedup.window=600";
+const CREATE_TOPIC: &str = "updateTopic -c DefaultCluster -t T -r 2 -w 2";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeat_reaches_the_set_of_the_first_copy_through_any_proxy_or_no_set_at_all() {
     let (lab, sdk) = start(cluster().brokers(2)).await;
-    lab.ok(CREATE_TOPIC);
+    lab.ok(&format!("{CREATE_TOPIC} -a +dedup.window=600"));
     let proxy =
         Proxy::start(&Keys::proxy().set("namesrvAddr", lab.name_server()).config()).unwrap();
     let other = Sdk::connect(&proxy.local_addr().to_string(), "second").await;

@@ -142,7 +142,7 @@ async fn an_extension_in_the_last_attempt_is_a_failure_only_when_it_ends() {
 /// Sends three small messages. Between them are two of 4 MiB, of which one is stored compressed.
 async fn send_large_between_small(lab: &Lab, sdk: &Sdk) {
     let client = Client::connect(lab.name_server()).await.unwrap();
-    let packing = client.producer("P").build().await.unwrap();
+    let packing = client.producer("P").timeout(WAIT.0).build().await.unwrap();
     sdk.send(message("T", "small")).await;
     packing
         .send(minimq_client::Message::new("T", vec![7; 4 << 20]))

@@ -229,7 +229,8 @@ async fn a_broker_that_demands_tls_is_not_reached_without_it() {
     let local = LocalCluster::start(1);
     let named = |keys: Keys| keys.set("namesrvAddr", &local.name_servers()[0]);
     let _broker = LocalBroker::start(
-        named(Keys::broker(&local.folder().join("store"))).set("tls.server.mode", "enforcing"),
+        named(Keys::broker(&local.folder().join("store")))
+            .with(["tls.server.mode=enforcing", "tls.client.authServer=false"]),
     )
     .await;
     let (keys, metrics) = monitored(named(Keys::proxy()));

@@ -126,6 +126,189 @@ async fn answer_on(mut stream: TcpStream) -> Answer {
     }
 }
 
+/// The state of the message with this key in the group `G`, or its stage if it is in no queue.
+fn fate(lab: &Lab, key: &str) -> Value {
+    let found = lab.line(&format!("topic search T --key {key} --json"));
+    let found: Value = serde_json::from_str(&found.out).unwrap_or_default();
+    let location = found["locations"].as_array().and_then(|all| all.last());
+    match location {
+        Some(queued) if queued["stage"] == "queued" => queued["groups"][0]["state"].clone(),
+        other => other.map(|one| one["stage"].clone()).unwrap_or_default(),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_waits_for_its_retry_is_found_so_and_alarms_nobody() {
+    let (lab, http) = with_topic().await;
+    http.post("T/messages?key=job", "fails").await.ok();
+    http.post("T/messages", "fine").await.ok();
+    let job = http.next("T/groups/G", "invisible=1h").await;
+    let fine = http.next("T/groups/G", "invisible=1h").await;
+    http.settle("T/groups/G/ack", &fine).await.ok();
+    let health = || lab.line("cluster health --late 1 --stuck 1").out;
+    WAIT.until("a late job blocks", || health().contains("blocked queue"));
+
+    http.settle("T/groups/G/retry?after=1h", &job).await.ok();
+    WAIT.until("its state", || fate(&lab, "job") == "retrying");
+    let health = health();
+    assert!(!health.contains("group G"), "{health}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_search_gives_the_fate_after_a_seek_and_after_a_recall() {
+    let (lab, http) = with_topic().await;
+    http.post("T/messages?key=job", "x").await.ok();
+    let job = http.next("T/groups/G", "").await;
+    http.settle("T/groups/G/reject", &job).await.ok();
+    WAIT.until("the discard", || {
+        lab.line("dlq discard G -k job --yes").status == 0
+    });
+    WAIT.until("its state", || fate(&lab, "job") == "discarded");
+    lab.ok("group seek G -t T --to start --yes");
+    let again = http.next("T/groups/G", "").await;
+    http.settle("T/groups/G/ack", &again).await.ok();
+    WAIT.until("the later state", || fate(&lab, "job") == "consumed");
+
+    lab.ok("topic produce T x -k reminder --after 1h");
+    WAIT.until("the recall", || {
+        lab.line("timer recall T --key reminder --yes").status == 0
+    });
+    WAIT.until("its stage", || fate(&lab, "reminder") == "recalled");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_names_a_balancer_that_is_refused() {
+    let (lab, http) = with_topic().await;
+    let mut balancer = TcpStream::connect(&http.address).await.unwrap();
+    let check = b"PROXY TCP4 192.0.2.1 192.0.2.2 7 8\r\nGET /servingz HTTP/1.0\r\n\r\n";
+    balancer.write_all(check).await.unwrap();
+    WAIT.until("the finding", || {
+        lab.line("cluster health")
+            .out
+            .contains("not in grpcProxyProtocolFrom")
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_that_leaves_the_body_unread_announces_the_end_of_the_connection() {
+    let (_lab, http) = with_topic().await;
+    let mut stream = TcpStream::connect(&http.address).await.unwrap();
+    let head = b"POST /v1/topics/T/messages?wrong=1 HTTP/1.1\r\nContent-Length: 100000\r\n\r\n";
+    stream.write_all(head).await.unwrap();
+    let answer = answer_on(stream).await;
+    assert!(answer.head.contains("connection: close"), "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_hands_a_job_back_and_says_why_it_fails() {
+    let (lab, http) = with_topic().await;
+    lab.ok("group create G --retries 1");
+    http.post("T/messages", "exhausted").await.ok();
+    for (path, attempt) in [
+        ("release", 1),
+        ("retry?after=0s&reason=", 1),
+        ("retry?reason=no+stock", 2),
+    ] {
+        let job = http.next("T/groups/G", "invisible=1h").await;
+        assert_eq!(job["attempt"], attempt, "{path}");
+        http.settle(&format!("T/groups/G/{path}"), &job).await.ok();
+    }
+    http.post("T/messages", "rejected").await.ok();
+    let job = http.next("T/groups/G", "").await;
+    http.settle("T/groups/G/reject?reason=no+price", &job)
+        .await
+        .ok();
+    WAIT.until("both reasons", || {
+        let letters = lab.line("dlq list G").out;
+        letters.contains("no stock") && letters.contains("no price")
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timed_message_is_recalled_until_it_is_due() {
+    let (lab, http) = with_topic().await;
+    let recall = async |sent: Value| {
+        let handle = json!({ "recallHandle": sent["recallHandle"] });
+        http.post("T/recall", handle.to_string()).await
+    };
+    recall(
+        http.post("T/messages?after=1h&key=reminder", "x")
+            .await
+            .ok(),
+    )
+    .await
+    .ok();
+    WAIT.until("its stage", || fate(&lab, "reminder") == "recalled");
+
+    let sent = http.post("T/messages?after=2s", "due").await.ok();
+    let handle = sent["recallHandle"].as_str().unwrap();
+    let cut_short = json!({ "recallHandle": handle[..handle.len() / 4 * 4 - 4] });
+    recall(cut_short).await.is(400, "cut short");
+    assert_eq!(http.next("T/groups/G", "").await["body"], "due");
+    recall(sent).await.is(400, "due already");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_webhook_keeps_all_but_the_credentials_and_the_connection() {
+    let (_lab, http) = with_topic().await;
+    let sender = (http.user("shop:secret").with("Cookie", "id=1"))
+        .with("X-Hub-Signature-256", "sha256=ab%41")
+        .with("Content-Encoding", "gzip")
+        .with("Connection", "X-Hop")
+        .with("X-Hop", "1")
+        .with("Via", "a")
+        .with("Via", "b\tc");
+    sender
+        .post("T/webhook?tags=&50%&a=b+c", b"\x1f\x8b\xff")
+        .await
+        .ok();
+    let got = http.next("T/groups/G", "").await;
+    assert_eq!(got["bodyBase64"], STANDARD.encode(b"\x1f\x8b\xff"));
+    let expected = json!({
+        "httpQuery": "tags=&50%&a=b+c", "host": "mq", "x-hub-signature-256": "sha256=ab%41", "content-encoding": "gzip", "via": "a,b c",
+    });
+    assert_eq!(got["properties"], expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn trace_context_passes_whole_and_the_values_of_an_event_are_decoded() {
+    let (_lab, http) = with_topic().await;
+    let traced = http.with("tracestate", "a=1").with("tracestate", "b=2");
+    let event = traced
+        .with("ce-subject", "Z%C3%BCrich%2525")
+        .with("ce-id", r#""a \"b\\""#);
+    event.post("T/messages", "x").await.ok();
+    let expected =
+        json!({ "tracestate": "a=1,b=2", "ce-subject": "Zürich%25", "ce-id": r#"a "b\"# });
+    assert_eq!(http.next("T/groups/G", "").await["properties"], expected);
+    traced
+        .post("T/batch", r#"{"messages":[{"body":"x"}]}"#)
+        .await
+        .ok();
+    assert_eq!(
+        http.next("T/groups/G", "").await["properties"],
+        json!({ "tracestate": "a=1,b=2" })
+    );
+    http.with("ce-id", "%C0%A0")
+        .post("T/messages", "x")
+        .await
+        .is(400, "ce-id is not UTF-8");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn empty_lists_and_nulls_are_understood() {
+    let (lab, http) = with_topic().await;
+    for list in [json!([]), Value::Null] {
+        let sent = http.post("T/batch", json!({ "messages": list }).to_string());
+        assert_eq!(sent.await.ok(), json!({ "messages": [] }));
+        let acknowledged = http.post("T/groups/G/ack", json!({ "receipts": list }).to_string());
+        assert_eq!(acknowledged.await.ok(), json!({}));
+    }
+    let unset = json!({ "messages": [{ "body": "x", "bodyBase64": null, "keys": null, "properties": null }, { "body": "y", "properties": { "a": null } }] });
+    http.post("T/batch", unset.to_string()).await.ok();
+    lab.stored("T", 2);
+}
+
 /// A cluster with the topic `T` of one queue.
 async fn with_topic() -> (Lab, Http) {
     let (lab, _) = start(cluster()).await;
@@ -135,6 +318,20 @@ async fn with_topic() -> (Lab, Http) {
 }
 
 const GROUP: &str = "T/groups/G";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_receives_and_acknowledges_more_messages_at_once_than_an_sdk() {
+    let (lab, http) = with_topic().await;
+    let batch = json!({ "messages": vec![json!({ "body": "x" }); 300] });
+    http.post("T/batch", batch.to_string()).await.ok();
+    lab.stored("T", 300);
+    let got = http.receive(GROUP, "max=256").await;
+    // A search that is out of time ends early, but only after its first read.
+    assert!((33..=256).contains(&got.len()), "{}", got.len());
+    let receipts = Vec::from_iter(got.iter().map(|message| &message["receipt"]));
+    let body = json!({ "receipts": receipts }).to_string();
+    http.post(&format!("{GROUP}/ack"), body).await.ok();
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_pass_unchanged_between_http_and_the_other_clients() {
@@ -178,7 +375,7 @@ async fn messages_pass_unchanged_between_http_and_the_other_clients() {
     // The client compresses a body of this size.
     let large = "classic ".repeat(2000);
     let client = Client::connect(lab.name_server()).await.unwrap();
-    let producer = client.producer("P").build().await.unwrap();
+    let producer = client.producer("P").timeout(WAIT.0).build().await.unwrap();
     let sending = producer.send(minimq_client::Message::new("T", large.clone()));
     sending.await.unwrap();
     assert_eq!(http.next(GROUP, "").await["body"], large);
@@ -187,9 +384,6 @@ async fn messages_pass_unchanged_between_http_and_the_other_clients() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_is_stored_whole_and_a_repeat_only_once() {
     let (lab, http) = with_topic().await;
-    let refused = http.post("T/messages?dedupId=a", "x").await;
-    refused.is(400, "mqadmin topic alter T --set dedup.window=600");
-    lab.ok("topic alter T --set dedup.window=600");
     let first = http.post("T/messages?dedupId=a", "one").await.ok();
     let keyed = http.with("Idempotency-Key", "a");
     let repeat = keyed.post("T/messages", "other").await.ok();
@@ -268,7 +462,11 @@ async fn a_message_is_acknowledged_extended_retried_or_rejected() {
         let answer = http.post("%25DLQ%25G/groups/repair/receive", "").await;
         answer.json["messages"].get(0).cloned()
     });
-    assert_eq!(dead.await["body"], "job");
+    let dead = dead.await;
+    assert_eq!(
+        json!([dead["body"], dead["originalTopic"], dead["attempt"]]),
+        json!(["job", "T", 1])
+    );
 
     http.post("T/messages", "done").await.ok();
     let done = http.next(GROUP, "invisible=1h").await;
@@ -280,9 +478,45 @@ async fn a_message_is_acknowledged_extended_retried_or_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn every_set_gets_its_turn_under_a_backlog() {
+    let (lab, _) = start(cluster().brokers(2)).await;
+    lab.topic("T", 1);
+    let http = Http::of(&lab);
+    for _ in 0..200 {
+        http.post("T/messages", "job").await.ok();
+    }
+    let mut brokers = Vec::new();
+    for _ in 0..40 {
+        brokers.push(http.next(GROUP, "invisible=1h").await["broker"].take());
+    }
+    assert!(brokers.iter().any(|broker| *broker != brokers[0]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn from_the_end_leaves_out_the_messages_of_a_young_topic_which_an_sdk_gets() {
+    let (lab, sdk) = start(cluster().brokers(2)).await;
+    lab.topic("T", 1);
+    let http = Http::of(&lab);
+    for set in ["broker-a", "broker-b"] {
+        lab.send("T", "old", &format!("-b {set} -i 0"));
+    }
+    lab.stored("T", 2);
+    assert!(http.receive(GROUP, "from=end&wait=0s").await.is_empty());
+    sdk.receive(&receive_request("Sdk", "T"), 2).await;
+
+    lab.topic("T", 2);
+    for place in ["-b broker-a -i 0", "-b broker-b -i 0", "-b broker-a -i 1"] {
+        lab.send("T", "new", place);
+    }
+    for _ in 0..3 {
+        assert_eq!(http.next(GROUP, "from=end").await["body"], "new");
+    }
+    assert!(http.receive(GROUP, "from=end&wait=0s").await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn delays_priorities_order_and_the_start_of_a_group_are_honoured() {
-    // A new group gets all messages of a topic that is wholly in memory. With this key, no message counts as in memory.
-    let (lab, _) = start(cluster().set("accessMessageInMemoryMaxRatio", "0")).await;
+    let (lab, _) = start(cluster()).await;
     lab.topic("T", 1);
     let http = Http::of(&lab);
     http.post("T/messages?after=1h", "never").await.ok();
@@ -332,7 +566,7 @@ async fn the_filters_of_a_request_and_of_its_group_apply() {
     lab.ok("filter attach affordable -g module -t T --param limit=100");
     lab.ok("filter attach -g where -t T --where $.total<100");
     for (price, tag) in [(250, "Dear"), (20, "Cheap")] {
-        let path = format!("T/messages?tags={tag}&property.price={price}");
+        let path = format!("T/messages?tags={tag}&property.price={price}&property.ce-type={tag}");
         http.post(&path, json!({ "total": price }).to_string())
             .await
             .ok();
@@ -342,6 +576,7 @@ async fn the_filters_of_a_request_and_of_its_group_apply() {
         ("where", ""),
         ("tags", "tags=Cheap||Free"),
         ("sql", "sql=price+%3C+100"),
+        ("quoted", "sql=%22ce-type%22+=+'Cheap'"),
     ] {
         let got = http.next(&format!("T/groups/{group}"), query).await;
         assert_eq!(got["tags"], "Cheap", "{group}");
@@ -375,13 +610,21 @@ async fn a_wrong_request_is_refused_by_name_and_stores_nothing() {
             "SCHEDULE_TOPIC_XXXX",
         ),
         ("T/batch", "[", 400, "must be JSON"),
-        ("T/batch", r#"{"messages":[]}"#, 400, "1 to 4096"),
-        ("T/groups/G/receive?max=33", "", 400, "from 1 to 32"),
+        ("T/batch", "{}", 400, "missing field"),
+        ("T/messages?key=a+b", "x", 400, "has a space"),
+        (
+            "T/batch",
+            r#"{"messages":[{"body":"x","keys":["a b"]}]}"#,
+            400,
+            "has a space",
+        ),
+        ("T/recall", r#"{"recallHandle":"x"}"#, 400, "recall handle"),
+        ("T/groups/G/receive?max=257", "", 400, "from 1 to 256"),
         ("T/groups/G/receive?wait=21s", "", 400, "to 20s"),
         ("T/groups/G/receive?tags=A&sql=a", "", 400, "not both"),
         ("T/groups/G/receive", r#"{"max":2}"#, 400, "in the URL"),
         ("T/groups/G/ack?after=1s", "", 400, "takes none"),
-        ("T/groups/G/ack", r#"{"receipts":[]}"#, 400, "1 to 1024"),
+        ("T/groups/G/ack", "{}", 400, "missing field"),
         ("T/message", "x", 404, "/v1/topics/TOPIC/messages"),
     ] {
         http.post(path, body).await.is(status, words);
@@ -534,7 +777,7 @@ async fn a_closed_long_poll_uses_no_attempt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_busy_client_is_registered_again_and_learns_of_changed_settings() {
+async fn a_busy_client_is_registered_again() {
     let (lab, _) = with_topic().await;
     let timings = Timings {
         http_heartbeat: Duration::ZERO,
@@ -543,11 +786,7 @@ async fn a_busy_client_is_registered_again_and_learns_of_changed_settings() {
     let keys = Keys::proxy().set("namesrvAddr", lab.name_server());
     let proxy = internal::start(&keys.config(), timings).unwrap();
     let http = Http::at(&proxy.local_addr().to_string());
-    lab.ok("topic alter T --set dedup.window=600");
-    http.post("T/messages?dedupId=a", "x").await.ok();
-    lab.ok("topic alter T --unset dedup.window");
-    let refused = http.post("T/messages?dedupId=a", "x").await;
-    refused.is(400, "does not deduplicate");
+    http.post("T/messages", "x").await.ok();
 
     let got = http.next(GROUP, "invisible=1h").await;
     // A restarted broker has forgotten its clients.
@@ -569,7 +808,10 @@ async fn a_busy_client_is_registered_again_and_learns_of_changed_settings() {
 async fn a_trickling_request_ends_and_an_outage_says_that_nothing_is_stored() {
     let timings = Timings {
         request_read_timeout: Duration::from_millis(300),
+        http_idle: Duration::from_millis(300),
         http_timeout: Duration::from_millis(300),
+        // A client must see the end of its connection without waiting for this.
+        drain: 2 * WAIT.0,
         ..Timings::default()
     };
     let (proxy, _name_server) = proxy_with_silent_name_server(timings);

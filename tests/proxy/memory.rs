@@ -99,6 +99,7 @@ async fn a_consumer_that_does_not_read_holds_its_share_and_loses_no_message() {
     let producer = client
         .producer("P")
         .compression(CompressionType::Zlib, 1)
+        .timeout(WAIT.0)
         .build()
         .await
         .unwrap();

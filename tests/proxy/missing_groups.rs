@@ -2,7 +2,7 @@
 
 use minimq_client::Client;
 use minimq_protocol::Command;
-use minimq_protocol::body::FullGroup;
+use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::code::{request, response};
 use minimq_proxy::code::*;
 use minimq_proxy::wire::*;
@@ -12,10 +12,11 @@ use super::{WAIT, cluster, start};
 use crate::broker_process::Wire;
 use crate::mqadmin::support::Lab;
 
-fn settings_at(lab: &Lab, broker: usize, group: &str) -> Option<FullGroup> {
+fn settings_at(lab: &Lab, broker: usize, group: &str) -> Option<SubscriptionGroupConfig> {
     let request = Command::request(request::GET_SUBSCRIPTIONGROUP_CONFIG).with_ext("group", group);
     let answer = Wire::connect(lab.broker(broker)).unwrap().call(&request);
-    (answer.code == response::SUCCESS).then(|| FullGroup::from_json(&answer.body).unwrap())
+    (answer.code == response::SUCCESS)
+        .then(|| SubscriptionGroupConfig::from_json(&answer.body).unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]

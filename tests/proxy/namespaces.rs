@@ -6,9 +6,7 @@ use minimq_proxy::wire::*;
 use minimq_testkit::{Keys, Program};
 
 use super::sdk::*;
-use super::{WAIT, cluster, start};
-use crate::metrics::{figures_show, monitored, values};
-use crate::mqadmin::support::Lab;
+use super::{cluster, start};
 
 const HEADER: &str = "x-mq-namespace";
 
@@ -160,23 +158,27 @@ accounts:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_the_key_a_namespace_is_ignored_and_reported() {
+async fn without_the_key_a_client_with_a_namespace_is_refused() {
     let cluster = cluster().without_proxy().start().await.unwrap();
-    let (keys, metrics) = monitored(Keys::proxy().set("namesrvAddr", cluster.name_server()));
+    let keys = Keys::proxy().set("namesrvAddr", cluster.name_server());
     let proxy = Program::start(keys.command(env!("CARGO_BIN_EXE_mqproxy")));
     let plain = Sdk::connect(&proxy.address, "plain").await;
+    plain.send(message("T", "x")).await;
+    let trial = member_of(&plain, "trial");
+    for status in [
+        trial.try_send(&[message("T", "x")]).await.status,
+        trial.try_receive(&receive_request("G", "T")).await.0,
+    ] {
+        assert!(
+            format!("{status:?}").contains("grpcEnableNamespaces"),
+            "{status:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn namespaces_share_their_topics_if_the_key_says_so() {
+    let (_lab, plain) = start(cluster().set("grpcEnableNamespaces", "false")).await;
     member_of(&plain, "trial").send(message("T", "x")).await;
     plain.receive(&receive_request("G", "T"), 1).await;
-    proxy.wait_for_output("grpcEnableNamespaces");
-    let lab = Lab { cluster };
-    WAIT.until_async("the finding", async || {
-        lab.line("clusterDiagnose")
-            .out
-            .contains("namespaces ignored")
-    })
-    .await;
-    figures_show(&metrics, |text| {
-        values(text, "minimq_proxy_ignored_namespace_clients", &[]) == [1.0]
-    })
-    .await;
 }

@@ -105,7 +105,7 @@ fn mqproxy_checks_and_prints_its_keys_and_names_what_is_wrong() {
         )
     };
     let shipped = concat!(env!("CARGO_MANIFEST_DIR"), "/conf/proxy.conf");
-    let checked = run(&format!("-t -c {shipped}"));
+    let checked = run(&format!("-t -c {shipped} --listen 127.0.0.1"));
     assert_eq!(
         (&*checked.out, &*checked.err),
         ("the configuration is good\n", "")

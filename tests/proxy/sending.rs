@@ -155,7 +155,7 @@ async fn no_consumer_sees_the_checksum_of_a_record_as_a_property() {
         // A pull returns the record as it is stored.
         let stored = String::from_utf8_lossy(delivery.record().stored_properties());
         assert!(is_receiving || stored.contains(SEAL), "{stored:?}");
-        consumer.shutdown().await;
+        consumer.stop().await.unwrap();
     }
 }
 
@@ -426,6 +426,18 @@ async fn a_message_group_has_one_queue_and_other_messages_use_all() {
     for group in (0..16).chain(0..16) {
         sdk.send(grouped(group)).await;
     }
+    let client = Client::connect(lab.name_server()).await.unwrap();
+    let producer = client.producer("P").build().await.unwrap();
+    for group in 0..16 {
+        let message = minimq_client::Message::new("T", "x");
+        producer
+            .send_in_group(&format!("g{group}"), message)
+            .await
+            .unwrap();
+    }
+    for group in 0..4 {
+        lab.ok(&format!("topic produce T x --message-group g{group}"));
+    }
     let batch = sdk.try_send(&[grouped(0), grouped(0)]).await;
     assert_eq!(
         (batch.entries.len(), batch.entries[1].offset),
@@ -433,7 +445,7 @@ async fn a_message_group_has_one_queue_and_other_messages_use_all() {
     );
     let mut places = BTreeMap::<_, BTreeSet<_>>::new();
     let place = |got: &Message| (system(got).store_host.clone(), system(got).queue_id);
-    for got in sdk.receive(&receive_request("G", "T"), 34).await {
+    for got in sdk.receive(&receive_request("G", "T"), 54).await {
         places
             .entry(system(&got).message_group.clone().unwrap())
             .or_default()

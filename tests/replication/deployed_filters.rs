@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use minimq_client::{Client, Message, Producer, SendStatus, StartFrom};
+use minimq_client::{Client, Message, Producer, StartFrom};
 use minimq_protocol::body::FilterAttachment;
 use parking_lot::Mutex;
 
@@ -36,7 +36,7 @@ async fn send_four(producer: &Producer, first: u32) -> bool {
     let sent = producer
         .send_batch((first..first + 4).rev().map(message).collect::<Vec<_>>())
         .await;
-    sent.is_ok_and(|sent| sent.status == SendStatus::Stored)
+    sent.is_ok()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

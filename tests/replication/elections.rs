@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use minimq_client::{Client, Message, SendStatus};
+use minimq_client::{Client, Message};
 use minimq_namesrv::Running;
 use minimq_protocol::code::response;
 use minimq_protocol::refusal::FORWARDED;
@@ -25,9 +25,11 @@ const SILENCE: Duration = Duration::from_secs(3);
 /// Only a debug build takes a shorter lease.
 const LEASE: Duration = Duration::from_secs(if cfg!(debug_assertions) { 3 } else { 6 });
 
-/// Starts a member of an elected set, with the short [`LEASE`].
+/// Starts a member of an elected set, with the short [`LEASE`]. Unless `settings` say otherwise, it needs no majority,
+/// and so does not fail over quickly.
 fn start_member(folder: &Path, id: usize, name_servers: &str, settings: &[&str]) -> Program {
-    let mut command = member_command(folder, id, name_servers, settings);
+    let settings = [&["minInSyncReplicas=1"], settings].concat();
+    let mut command = member_command(folder, id, name_servers, &settings);
     command.env("MINIMQ_TEST_LEASE_MS", LEASE.as_millis().to_string());
     let member = Program::start(command);
     if cfg!(debug_assertions) {
@@ -117,8 +119,7 @@ async fn a_lost_master_is_replaced_and_nothing_acknowledged_is_lost() {
     let first = master();
     let killed = place(&brokers, &first);
     let delayed = Message::new("Later", "delayed").delay_level(2);
-    let delayed = producer.send(delayed).await.unwrap();
-    assert_eq!(delayed.status, SendStatus::Stored);
+    producer.send(delayed).await.unwrap();
     brokers[killed].take().unwrap().kill();
     let begun = Instant::now();
     let second = master();
@@ -284,7 +285,7 @@ async fn consumers_of_an_elected_async_master_see_only_what_the_slaves_have() {
 async fn the_lease_of_a_frozen_master_runs_out_during_the_election() {
     let folder = tempfile::tempdir().unwrap();
     let (_servers, addresses) = name_servers(folder.path());
-    let settings = ["haSendHeartbeatInterval=100"];
+    let settings = ["haSendHeartbeatInterval=100", "minInSyncReplicas=1"];
     let [mut master, slave] =
         [0, 1].map(|id| Program::start(member_command(folder.path(), id, &addresses, &settings)));
     let client = Client::connect(&addresses).await.unwrap();
@@ -349,7 +350,7 @@ async fn a_damaged_set_waits_for_all_members_and_loses_only_what_none_of_them_ha
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_role_a_master_waits_for_the_members_in_sync_and_succeeds_alone() {
+async fn with_one_copy_and_no_role_a_master_waits_for_the_members_in_sync_and_succeeds_alone() {
     let folder = tempfile::tempdir().unwrap();
     let (servers, addresses) = name_servers(folder.path());
     let client = Client::connect(&addresses).await.unwrap();
@@ -358,7 +359,7 @@ async fn without_a_role_a_master_waits_for_the_members_in_sync_and_succeeds_alon
             folder.path(),
             id,
             &addresses,
-            &["slaveTimeout=6000"],
+            &["slaveTimeout=6000", "minInSyncReplicas=1"],
         ))
     };
     let master = start(0);
@@ -386,4 +387,37 @@ async fn without_a_role_a_master_waits_for_the_members_in_sync_and_succeeds_alon
     }
     slave.kill();
     assert_ne!(send(), response::SUCCESS);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn by_default_a_send_needs_a_majority_of_the_set() {
+    let folder = tempfile::tempdir().unwrap();
+    let (_servers, addresses) = name_servers(folder.path());
+    let client = Client::connect(&addresses).await.unwrap();
+    // A quick failover could replace the master on a busy machine.
+    let settings = ["quickFailover=false"];
+    let start = |id| Program::start(member_command(folder.path(), id, &addresses, &settings));
+    let master = start(0);
+    let send = || {
+        let mut wire = Wire::connect(&master.address).unwrap();
+        wire.call(&send_request("T", "body", ""))
+    };
+    let until_refused = |cause: &str| WAIT.until(cause, || send().remark().contains(cause));
+    let until_confirmed = || WAIT.until("a confirmed send", || send().code == response::SUCCESS);
+    until_refused("1 of 2 brokers are in sync (minInSyncReplicas)");
+
+    let mut slaves = Vec::from_iter((1..5).map(start));
+    in_sync(&client, &addresses, 5).await;
+    for mut slave in slaves.drain(2..) {
+        slave.stop();
+    }
+    in_sync(&client, &addresses, 3).await;
+    until_confirmed();
+
+    slaves[1].kill();
+    assert_ne!(send().code, response::SUCCESS);
+    // The lost slave stays in the in-sync set, because it has all confirmed messages.
+    until_refused("brokerId=2 is silent");
+    slaves[1] = start(2);
+    until_confirmed();
 }

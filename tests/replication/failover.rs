@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use minimq_client::{Client, Message, Producer, TransactionState};
+use minimq_client::{Client, Error, Message, Producer, TransactionState};
 use minimq_protocol::code::request;
 use minimq_test_servers::name_server;
 use minimq_testkit::Keys;
@@ -78,9 +78,15 @@ async fn slaves_take_the_place_of_a_lost_master_and_of_one_that_hands_over() {
         let sent = producer.send(Message::new("Orders", body.to_owned())).await;
         sent.unwrap();
     };
-    order("first").await;
+    let alone = producer.send(Message::new("Orders", "first")).await;
+    assert!(matches!(alone, Err(Error::Unconfirmed { .. })), "{alone:?}");
+    let mut tool = std::process::Command::new(env!("CARGO_BIN_EXE_mqadmin"));
+    let tool = tool.args(["-n", &name_server, "topic", "produce", "Orders", "tool"]);
+    let alone = tool.output().unwrap();
+    let is_said = String::from_utf8_lossy(&alone.stderr).contains("did not confirm");
+    assert!(is_said && !alone.status.success(), "{alone:?}");
     let billing = Heard::start(&client, "billing", "Orders").await;
-    billing.until(&["first"]);
+    billing.until(&["first", "tool"]);
     billing.end().await;
 
     // The master is lost with its disk.

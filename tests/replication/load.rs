@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use minimq_client::{Client, Message, Outcome, Producer, PushConsumer, SendStatus, StartFrom};
+use minimq_client::{Client, Error, Message, Outcome, Producer, PushConsumer, StartFrom};
 use minimq_protocol::message_id::OffsetId;
 use minimq_testkit::Ledger;
 use minimq_testkit::Program;
@@ -91,24 +91,23 @@ impl Load {
                         .send_selected(message, move |_| queue as usize)
                         .await;
                     let mut sent = sent.lock();
-                    match answer {
-                        Ok(receipt) => {
-                            let taken = Taken {
-                                queue,
-                                offset: receipt.queue_offset,
-                                number,
-                                id: receipt.offset_id.parse().unwrap(),
-                                sent: begun,
-                                answered: now(),
-                            };
-                            match receipt.status {
-                                SendStatus::Stored => sent.copied.push(taken),
-                                _ => sent.alone.push(taken),
-                            }
-                            number += 1;
+                    let (receipt, list) = match answer {
+                        Ok(receipt) => (receipt, &mut sent.copied),
+                        Err(Error::Unconfirmed { receipt, .. }) => (*receipt, &mut sent.alone),
+                        Err(error) => {
+                            sent.failures.push(error.to_string());
+                            continue;
                         }
-                        Err(error) => sent.failures.push(error.to_string()),
-                    }
+                    };
+                    list.push(Taken {
+                        queue,
+                        offset: receipt.queue_offset,
+                        number,
+                        id: receipt.offset_id.parse().unwrap(),
+                        sent: begun,
+                        answered: now(),
+                    });
+                    number += 1;
                 }
             })
         });
@@ -173,7 +172,7 @@ impl Heard {
 
     /// Stops the consumer, which commits its offsets, and returns the bodies that it got.
     pub(crate) async fn end(self) -> Vec<String> {
-        self.consumer.shutdown().await;
+        _ = self.consumer.stop().await;
         std::mem::take(&mut *self.bodies.lock())
     }
 }

@@ -12,7 +12,7 @@ use super::{WAIT, log};
 use crate::broker_process::broker_command;
 
 const MASTER: &str = "brokerRole=SYNC_MASTER";
-const ELECTED: &str = "brokerRole=SYNC_MASTER enableControllerMode=true";
+const ELECTED: &str = "brokerRole=SYNC_MASTER enableControllerMode=true minInSyncReplicas=1";
 const TEN_DAYS_IN_HOURS: i32 = 240;
 
 /// Starts a broker without waiting for it. `settings` are separated by blanks. Its wall clock is `hours` ahead.

@@ -6,7 +6,7 @@ mod failover;
 mod kills;
 pub(crate) mod load;
 pub(crate) mod mistakes;
-mod mixed_workload;
+pub(crate) mod mixed_workload;
 mod partitions;
 mod quick_failover;
 mod receiving;

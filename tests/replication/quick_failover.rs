@@ -17,10 +17,7 @@ use crate::broker_process::Wire;
 use crate::processes::{Account, OPERATOR, Setup, TestCluster};
 
 fn set_of_three() -> Setup {
-    Setup::sets("a")
-        .slaves(2)
-        .elections()
-        .keys(["minInSyncReplicas=2"])
+    Setup::sets("a").slaves(2).elections()
 }
 
 fn start(setup: Setup) -> TestCluster {

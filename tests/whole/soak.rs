@@ -98,7 +98,7 @@ fn live(
         drop((client, consumer));
     } else {
         runtime.block_on(async {
-            consumer.shutdown().await;
+            _ = consumer.stop().await;
             client.shutdown().await;
         });
         drop((client, consumer));

@@ -277,7 +277,7 @@ impl Traffic {
         WAIT.attempt_async(async || self.ledger.lock().is_complete())
             .await;
         for consumer in &self.consumers {
-            consumer.shutdown().await;
+            _ = consumer.stop().await;
         }
         for client in &self.clients {
             client.shutdown().await;

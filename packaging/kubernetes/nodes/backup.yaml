@@ -33,7 +33,7 @@ spec:
           restartPolicy: Never
           containers:
             - name: backup
-              image: minimq:0.1.7
+              image: minimq:0.2.0
               imagePullPolicy: IfNotPresent
               securityContext:
                 allowPrivilegeEscalation: false

@@ -68,7 +68,7 @@ spec:
       terminationGracePeriodSeconds: 90
       containers:
         - name: node
-          image: minimq:0.1.7
+          image: minimq:0.2.0
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false

@@ -41,7 +41,8 @@ fn left(cluster: &TestCluster) -> String {
         .as_array()
         .unwrap()
     {
-        assert!(item["ends"].as_i64().is_some(), "{item}");
+        let stays_until_decided = item["kind"] == "transactions" || item["kind"] == "dead-letters";
+        assert_eq!(item["ends"].is_i64(), !stays_until_decided, "{item}");
         *counts
             .entry(item["kind"].as_str().unwrap().to_owned())
             .or_default() += item["messages"].as_i64().unwrap();
@@ -260,5 +261,14 @@ fn messages_in_further_queues_of_a_dead_letter_topic_are_left() {
     let cluster = Setup::sets("a").start();
     cluster.ok("updateTopic -t %DLQ%billing -b broker-a -r 4 -w 4");
     cluster.stores("a", "%DLQ%billing", 3, &[]);
-    assert_eq!(left(&cluster), "dead-letters=1");
+    let left = &cluster.json("broker describe broker-a")["left"];
+    let [item] = &left.as_array().unwrap()[..] else {
+        panic!("{left}");
+    };
+    assert!(
+        item["kind"] == "dead-letters" && item["messages"] == 1,
+        "{item}"
+    );
+    // The broker puts its dead letters into the first queue, and keeps only those beyond retention.
+    assert!(item["ends"].is_i64(), "{item}");
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use minimq_client::internal::catalog_client;
-use minimq_client::{Client, Filter, Message, OrderedOutcome, SendStatus};
+use minimq_client::{Client, Filter, Message, OrderedOutcome};
 use minimq_protocol::internal::catalog::content::{Content, Edits};
 use minimq_protocol::internal::catalog::entries::{Resize, TopicEntry};
 use minimq_protocol::internal::catalog::map::Read;
@@ -55,12 +55,7 @@ impl Load {
             }
         });
         let _consumer = consumer.await.unwrap();
-        let producer = client
-            .producer("shop")
-            .strict_order(true)
-            .build()
-            .await
-            .unwrap();
+        let producer = client.producer("shop").build().await.unwrap();
         loop {
             let number = self.sent.load(SeqCst);
             match producer
@@ -70,9 +65,7 @@ impl Load {
                 )
                 .await
             {
-                Ok(receipt) if receipt.status == SendStatus::Stored => {
-                    self.sent.fetch_add(1, SeqCst)
-                }
+                Ok(_) => self.sent.fetch_add(1, SeqCst),
                 _ => self.refused.fetch_add(1, SeqCst),
             };
             tokio::time::sleep(PAUSE).await;
@@ -141,7 +134,7 @@ fn fail_over(cluster: &mut TestCluster, set: &str, end: fn(&mut TestCluster, &st
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes a minute"]
 async fn no_key_loses_its_order_wherever_a_resize_is_interrupted() {
-    let mut cluster = Setup::sets("ab").slaves(1).elections().start();
+    let mut cluster = Setup::sets("ab").elected_pairs().start();
     cluster.ok("topic create Orders --queues 2 --set order=true -b broker-a");
     let client = Client::builder()
         .name_servers(cluster.name_servers())

@@ -81,7 +81,7 @@ fn an_order_configuration_moves_into_the_catalog_and_outlasts_the_name_servers()
 }
 
 #[test]
-fn a_proxy_learns_the_ordered_queues_of_a_set_that_is_down() {
+fn a_proxy_learns_the_queues_of_a_set_that_is_down() {
     let mut cluster = Setup::sets("ab").start();
     cluster.ok("topic create Orders --queues 2 --set order=true");
     cluster.ok("topic create Logs --queues 2");
@@ -96,7 +96,7 @@ fn a_proxy_learns_the_ordered_queues_of_a_set_that_is_down() {
             .queue_datas
             .len()
     };
-    assert_eq!([sets("Orders"), sets("Logs")], [2, 1]);
+    assert_eq!([sets("Orders"), sets("Logs")], [2, 2]);
 }
 
 #[test]

@@ -230,6 +230,10 @@ func retrying(c *checks) {
 		a := value(admin.NewAdmin(admin.WithResolver(c.resolver())))
 		defer a.Close()
 		await("the dead-letter topic", 90, func() bool {
+			if c.options["account"] != "" { // The client's admin does not sign its request for the list of topics.
+				_, err := a.FetchPublishMessageQueues(background, dead)
+				return err == nil
+			}
 			list, err := a.FetchAllTopicList(background)
 			must(err)
 			for _, t := range list.TopicList {

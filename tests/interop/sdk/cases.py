@@ -434,7 +434,7 @@ def first_steps(processes: Processes, sdk: str) -> None:
     language, suffix = ("python", "py") if sdk == "python" else ("js", "mjs")
     interpreter = PYTHON if sdk == "python" else ["node"]
     name = f"first-steps-{sdk}"
-    full_disk = ["--set", "diskSpaceWarningLevelRatio=100", "--set", "diskSpaceCleanForciblyRatio=100"]
+    full_disk = ["--set", "diskSpaceWarningLevelRatio=100"]
     processes.serve(name, BIN / "minimq", "--memory", "--port", str(processes.free_ports()), *full_disk, ready="Stop it")
     endpoint = re.findall(r"(?m)^  proxy +(\S+)", processes.log(name))[0]
     folder = processes.folder / name

@@ -14,7 +14,7 @@ a `call`, and the name of a `client`. The response is a line with that number an
 
 The drivers `go` and `rust` have only these calls, which the Java driver has too:
 
-    join                     start a consumer that accepts every message: kind, namesrv, endpoint, group, topics, commit_ms
+    join                     start a consumer that accepts every message: kind, namesrv, endpoint, group, topics, commit_ms, and perhaps tags
     got                      returns the bodies that it has got so far
     leave                    stop it in an orderly way
 """
@@ -165,9 +165,9 @@ class Ours(Cluster):
         for n, letter in enumerate("aaa" if elected else sets):
             folder, port = processes.folder / f"{name}-broker{n}", first + 5 + 5 * n
             keys = [f"listenPort={port}", "brokerIP1=127.0.0.1", f"brokerName=broker-{letter}", f"storePathRootDir={folder}", *broker_keys]
-            keys += ["diskSpaceWarningLevelRatio=100", "diskSpaceCleanForciblyRatio=100", "mappedFileSizeCommitLog=67108864"]
+            keys += ["diskSpaceWarningLevelRatio=100", "mappedFileSizeCommitLog=67108864"]
             if elected:
-                keys += ["enableControllerMode=true", "brokerRole=SYNC_MASTER", "minInSyncReplicas=2", f"brokerId={n}"]
+                keys += ["enableControllerMode=true", f"brokerId={n}"]
             address = f"127.0.0.1:{port}"
             self.stores[address], self.keys[address] = folder, keys
             self.start_broker(address)

@@ -20,9 +20,9 @@ CONNECTIONS = 10_000
 MAX_KIB_PER_RECEIVE = 64
 
 
-def example(page: str, language: str, address: str) -> str:
+def example(page: str, language: str, address: str, topic: str = "") -> str:
     blocks: list[str] = re.findall(rf"(?s)```{language}\n(.*?)```", (REPOSITORY / page).read_text())
-    (block,) = (block for block in blocks if "localhost:8081" in block)
+    (block,) = (block for block in blocks if f"localhost:8081/v1/topics/{topic}" in block)
     return block.replace("localhost:8081", address)
 
 
@@ -39,8 +39,10 @@ def check_examples(folder: Path, address: str) -> None:
     (message,) = json.loads(received)["messages"]
     equal((message["id"], message["body"], message["keys"]), (json.loads(sent)["id"], '{"total":250}', ["order-17"]))
     for language, name, program in [("python", "job.py", "python3"), ("js", "job.mjs", "node"), ("php", "job.php", "php")]:
-        (folder / name).write_text(example(GUIDE, language, address))
+        (folder / name).write_text(example(GUIDE, language, address, "Jobs"))
         equal(run(folder, program, name), "hello\n")
+    (folder / "hook.py").write_text(example(GUIDE, "python", address, "Hooks"))
+    equal(run(folder, "python3", "hook.py"), "hello\n")
 
 
 def check_versions(folder: Path, address: str) -> None:
@@ -102,7 +104,7 @@ def main() -> None:
         processes = Processes(folder, first_port=27000)
         try:
             first = processes.free_ports()
-            keys = ["diskSpaceWarningLevelRatio=100", "diskSpaceCleanForciblyRatio=100"]
+            keys = ["diskSpaceWarningLevelRatio=100"]
             options = ["--port", str(first), "--no-console", *(f"--set={key}" for key in keys)]
             server = processes.serve("minimq", BIN / "minimq", *options, ready="is ready")
             for check in (check_examples, check_versions, check_description):

@@ -91,23 +91,23 @@ class Cell:
         self.send("old", queues, times=0)
         return queues
 
-    def send(self, name: str, queues: Iterable[Queue], times: int = 1) -> list[str]:
+    def send(self, name: str, queues: Iterable[Queue], times: int = 1, tag: str = "Paid") -> list[str]:
         """Sends a message to each queue, which the group must get so many times."""
         bodies = []
         for queue in queues:
             bodies.append(queue.body(name))
             place = ["-b", f"broker-{queue.broker_set}", "--queue", str(queue.number)]
-            self.cluster.admin("topic", "produce", self.topic(queue.topic), bodies[-1], *place)
+            self.cluster.admin("topic", "produce", self.topic(queue.topic), bodies[-1], "--tags", tag, *place)
             self.wanted[bodies[-1]] = times
         return bodies
 
-    def join(self, *topics: str, driver: Driver | None = None, commit_ms: int = 1000) -> Member:
+    def join(self, *topics: str, driver: Driver | None = None, commit_ms: int = 1000, tags: str = "*") -> Member:
         member = Member(driver or self.driver, f"member{next(numbers)}")
         place = {"namesrv": self.cluster.namesrv, "endpoint": self.cluster.endpoint, "topics": [self.topic(one) for one in topics]}
 
         def start() -> bool:
             with member.driver.starting:
-                member.driver.call("join", client=member.name, kind=ROWS[self.row][1], group=self.group, commit_ms=commit_ms, **place)
+                member.driver.call("join", client=member.name, kind=ROWS[self.row][1], group=self.group, commit_ms=commit_ms, tags=tags, **place)
             return True
 
         # On a busy machine, the SDK's first calls can spend their 3 s on loading code.
@@ -150,10 +150,10 @@ class Cell:
                 self.wanted[body], self.spare[body] = 0, 1
         return [body for bodies in probes for body in bodies]
 
-    def start(self) -> list[str]:
+    def start(self, tags: str = "*") -> list[str]:
         """Starts the group on the topic `orders`. Returns the probes."""
         queues = self.create("orders")
-        self.join("orders")
+        self.join("orders", tags=tags)
         return self.begin(queues[:1])
 
     def wait_for_wanted(self) -> None:
@@ -246,6 +246,21 @@ def rolling(column: Column) -> None:
         c.join("orders", "refunds")
         c.begin(added)
         c.send("during", added)
+        c.members[0].leave()
+
+    column.each(step)
+
+
+def adds_tag(column: Column) -> None:
+    """A release adds a tag. Each queue gets a message with it, and then others that would take the old member past it."""
+
+    def step(c: Cell) -> None:
+        c.start(tags="Paid")
+        c.consume("before", c.queues)
+        c.join("orders", tags="Paid || Refunded")
+        until("the broker knows both filters", lambda: c.group in c.cluster.admin("mixedSubscriptions"), pause=1)
+        c.send("refund", c.queues, tag="Refunded")
+        c.send_until("during", c.queues, any)
         c.members[0].leave()
 
     column.each(step)
@@ -378,6 +393,7 @@ COLUMNS: dict[str, tuple[Callable[[Column], None], str]] = {
     "restart": (restart, "one-set"),
     "rolling": (rolling, "one-set"),
     "rolling-sets": (rolling, "two-sets"),
+    "adds-tag": (adds_tag, "one-set"),
     "seek-back": (seek_back, "one-set"),
     "seek-ahead": (seek_ahead, "one-set"),
     "failover": (failover, "elected"),

@@ -220,7 +220,7 @@ async fn the_certificate_of_the_gateway_does_not_stand_in_for_that_of_a_client()
 
     let tls = ClientTls {
         enable: true,
-        test_mode: false,
+        trust_cert_path: Some(pem.clone()),
         cert_path: Some(pem.clone()),
         key_path: Some(pem),
         ..ClientTls::default()

@@ -82,7 +82,7 @@ pub(super) async fn run(number: u32, name_servers: &str, file: &Path) {
     WAIT.until("the delivery of all acknowledged messages", || {
         owed.is_subset(&places(&delivered.lock()))
     });
-    consumer.shutdown().await;
+    _ = consumer.stop().await;
     client.shutdown().await;
     let mut text = String::new();
     write(&mut text, "acknowledged", &sent.copied);

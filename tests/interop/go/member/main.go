@@ -16,9 +16,9 @@ import (
 )
 
 type request struct {
-	Request                      int
-	Call, Client, Namesrv, Group string
-	Topics                       []string
+	Request                            int
+	Call, Client, Namesrv, Group, Tags string
+	Topics                             []string
 }
 
 type member struct {
@@ -45,8 +45,11 @@ func join(r request) error {
 		return err
 	}
 	m := &member{consumer: push}
+	if r.Tags == "" {
+		r.Tags = "*"
+	}
 	for _, topic := range r.Topics {
-		if err := push.Subscribe(topic, consumer.MessageSelector{Type: consumer.TAG, Expression: "*"}, m.listen); err != nil {
+		if err := push.Subscribe(topic, consumer.MessageSelector{Type: consumer.TAG, Expression: r.Tags}, m.listen); err != nil {
 			return err
 		}
 	}

@@ -169,7 +169,7 @@ final class Features {
 
         c.check("sql-refused", () -> {
             String topic = c.topic("SqlRefused", 1);
-            for (String bad : List.of("a > ", "a ** 2", "a in (1, 2)", "b not like 'x%'", "a = null", "a > '5'")) {
+            for (String bad : List.of("a > ", "a ** 2", "a in (b)", "b not like 'x%'", "a = null", "a > '5'")) {
                 DefaultMQPushConsumer consumer = c.consumer(c.name("GSqlRefused"));
                 consumer.subscribe(topic, MessageSelector.bySql(bad));
                 refused(23, bad, () -> c.push(consumer));

@@ -21,9 +21,11 @@ final class Member {
     final List<String> got = new CopyOnWriteArrayList<>();
     private final AutoCloseable consumer;
     private final String handler;
+    private final String tags;
 
     Member(JSONObject r) throws Exception {
         handler = String.valueOf(r.getString("handler"));
+        tags = Objects.requireNonNullElse(r.getString("tags"), "*");
         var topics = r.getJSONArray("topics").toJavaList(String.class);
         consumer = switch (r.getString("kind")) {
             case "push" -> push(r, topics);
@@ -40,7 +42,7 @@ final class Member {
     private AutoCloseable push(JSONObject r, List<String> topics) throws Exception {
         var push = new DefaultMQPushConsumer(r.getString("group"));
         configure(push, r);
-        for (var topic : topics) push.subscribe(topic, "*");
+        for (var topic : topics) push.subscribe(topic, tags);
         push.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
             note(messages);
             if (handle(new String(messages.get(0).getBody(), UTF_8))) return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
@@ -56,7 +58,7 @@ final class Member {
         var polled = new DefaultLitePullConsumer(r.getString("group"));
         configure(polled, r);
         polled.setAutoCommitIntervalMillis(r.getLong("commit_ms"));
-        for (var topic : topics) polled.subscribe(topic, "*");
+        for (var topic : topics) polled.subscribe(topic, tags);
         polled.start();
         new Thread(() -> {
             while (polled.isRunning()) note(polled.poll(500));
@@ -66,7 +68,7 @@ final class Member {
 
     private AutoCloseable sdk(JSONObject r, List<String> topics) throws Exception {
         Map<String, FilterExpression> subscriptions = new HashMap<>();
-        for (var topic : topics) subscriptions.put(topic, FilterExpression.SUB_ALL);
+        for (var topic : topics) subscriptions.put(topic, new FilterExpression(tags));
         return ClientServiceProvider.loadService().newPushConsumerBuilder()
             .setClientConfiguration(ClientConfiguration.newBuilder().setEndpoints(r.getString("endpoint")).build())
             .setConsumerGroup(r.getString("group")).setSubscriptionExpressions(subscriptions)
