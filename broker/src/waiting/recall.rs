@@ -34,8 +34,6 @@ const MAX_RECORDS_PER_KEY: usize = 1_000_000;
 const MAX_COPIES: usize = 1024;
 /// A producer is assumed to retry a send within this time.
 const SEND_RETRY_WINDOW_MS: u64 = 60_000;
-/// The clocks of two masters are assumed to differ by less than this.
-const MAX_CLOCK_SKEW_MS: i64 = 24 * 3_600_000;
 
 #[derive(PartialEq)]
 struct CopyState {
@@ -48,7 +46,8 @@ fn recall_refusal(why: impl std::fmt::Display) -> Refusal {
 }
 
 impl Waiting {
-    /// Returns the pending change, and the message's id. Repeating a recall before the due time is not an error.
+    /// Returns the pending change, and the message's id. A recall may be repeated until the due time, while the log
+    /// has the message.
     pub(crate) fn recall(
         &self,
         header: &RecallMessageRequest<'_>,
@@ -104,18 +103,16 @@ impl Waiting {
                 ));
             }
             let copies = self.find_copies(handle)?;
-            // The message is not due by this clock, but a former master with a faster clock may have delivered it. If
-            // retention has since deleted the copies, it may have deleted the delivered record too.
-            let is_within_skew = handle.due_ms - self.clock.now_ms() < MAX_CLOCK_SKEW_MS;
-            let has_retention_deleted = self.store.log().min_offset().get() > 0;
-            if copies.is_empty() && is_within_skew && has_retention_deleted {
-                return Err(recall_refusal(
-                    "the message does not wait at this broker, and retention has deleted the part of the log that \
-                     tells whether it was delivered",
-                ));
-            }
             if self.is_delivered(handle, &previous_states)? {
                 return Err(recall_refusal("the message has been delivered"));
+            }
+            // Success would be a false promise for a handle that was cut short, or for a message that a former master
+            // with a faster clock has delivered.
+            if copies.is_empty() {
+                return Err(recall_refusal(
+                    "this broker has no such timed message: give the handle whole, as the send has returned it. If it \
+                     is, the message waits no longer, and retention has deleted its record",
+                ));
             }
             let writer = self.log.writer()?;
             let current_states = self.states_of(&copies);

@@ -309,7 +309,12 @@ async fn a_recalled_message_never_comes() {
         broker_name: "b1".to_owned(),
         ..kept.parse().unwrap()
     };
+    let unknown = RecallHandle {
+        id: "kep".to_owned(),
+        ..kept.parse().unwrap()
+    };
     for (topic, handle, code) in [
+        ("T", &*unknown.encode(), response::ILLEGAL_OPERATION),
         ("None", &*kept, response::TOPIC_NOT_EXIST),
         ("Other", &kept, response::ILLEGAL_OPERATION),
         ("T", "nonsense", response::ILLEGAL_OPERATION),
@@ -432,8 +437,11 @@ async fn a_timer_of_300_days_outlives_a_retention_of_3() {
         fill(&broker).await;
         assert_eq!(time.at(day * DAY, &broker).await, [""; 0]);
         clean(&broker, written).await;
-        if day > 4 {
+        if day == 100 {
             done(&broker, recall("T", &handle)).await;
+        } else if day > 100 {
+            let repeated = broker.call(recall("T", &handle)).await;
+            assert!(repeated.remark().contains("retention"), "{repeated:?}");
         }
         broker = broker.restart().await;
     }

@@ -1,7 +1,6 @@
 //! The route `recall`, which cancels a timed message.
 
 use hyper::body::Incoming;
-use minimq_protocol::timer::RecallHandle;
 use serde::Deserialize;
 
 use crate::calls::call::Call;
@@ -12,9 +11,6 @@ use crate::http::error::{DONE, Error, Result};
 use crate::http::query::Query;
 use crate::http::route::Route;
 use crate::wire::{RecallMessageRequest, Resource};
-
-/// The length of the message ids that this proxy and the classic clients make. Those of the SDKs are longer.
-const SHORTEST_ID: usize = 32;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -32,15 +28,6 @@ pub(super) async fn recall(
     let (json, _charge) = body::read(&call.context, body, MAX_REQUEST_BYTES).await?;
     let Recall { recall_handle } =
         body::parse_json(&json, r#"{"recallHandle":"HANDLE"}"#).map_err(Error::invalid)?;
-    // A broker cannot tell an unknown id from that of a message which was recalled long ago, and so reports success.
-    if recall_handle
-        .parse()
-        .is_ok_and(|handle: RecallHandle| handle.id.len() < SHORTEST_ID)
-    {
-        return Err(Error::invalid(
-            "the recall handle is cut short: give it whole, as the send has returned it",
-        ));
-    }
     let request = RecallMessageRequest {
         topic: Resource::named(&route.topic),
         recall_handle,
