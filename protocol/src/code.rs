@@ -243,6 +243,7 @@ codes! {
         GET_GROUP_LAGS = 31140, [], "B, our own: returns the lag of groups in messages and in time, with their rates.";
         GET_TOPIC_USAGE = 31141, [], "B, our own: returns the message counts, estimated bytes and rates of topics.";
         GET_CLIENTS = 31142, [], "B, our own: lists the connected clients, with their accounts and groups.";
+        GET_GROUP_BACKLOG = 31143, [ForSdks], "B, our own: counts what a group has not finished in a topic, by state.";
         POP_MESSAGE = 200050, [Traffic, ForSdks, LongPoll],
             "B, 5.x: delivers messages in receive mode, and hides them from the rest of the group.";
         ACK_MESSAGE = 200051, [Traffic, ForSdks, Forwarded], "B: acknowledges a received message.";

@@ -124,6 +124,7 @@ typed! {
         31033 => DetachFilterRequest,
         31035 => FilterVersionRequest,
         31040 => DescribeForSdkRequest,
+        31143 => GetGroupBacklogRequest,
         31042 => ReadLogRequest,
         31080 => PreviewExpiryRequest,
         31070 => PurgeTopicRequest,

@@ -1,5 +1,7 @@
 //! The routes below `/v1/`. `tests/interop/http.sh` runs real HTTP clients and schemathesis against them.
 
+mod workers;
+
 use std::time::Duration;
 
 use base64::Engine;
@@ -44,6 +46,7 @@ impl Answer {
 #[derive(Clone)]
 struct Http {
     address: String,
+    host: &'static str,
     /// What precedes each request.
     proxy_header: &'static str,
     headers: String,
@@ -53,6 +56,7 @@ impl Http {
     fn at(address: &str) -> Self {
         Self {
             address: address.to_owned(),
+            host: "mq",
             proxy_header: "",
             headers: String::new(),
         }
@@ -76,11 +80,18 @@ impl Http {
         )
     }
 
+    fn to_host(&self, host: &'static str) -> Self {
+        Self {
+            host,
+            ..self.clone()
+        }
+    }
+
     /// Writes a request that announces `len` bytes.
     async fn begin(&self, line: &str, len: usize, body: &[u8]) -> TcpStream {
         let head = format!(
-            "{}{line} HTTP/1.1\r\nHost: mq\r\nConnection: close\r\nContent-Length: {len}\r\n{}\r\n",
-            self.proxy_header, self.headers
+            "{}{line} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\nContent-Length: {len}\r\n{}\r\n",
+            self.proxy_header, self.host, self.headers
         );
         let mut stream = TcpStream::connect(&self.address).await.unwrap();
         let request = [head.as_bytes(), body].concat();
@@ -243,7 +254,7 @@ async fn a_timed_message_is_recalled_until_it_is_due() {
     let sent = http.post("T/messages?after=2s", "due").await.ok();
     let handle = sent["recallHandle"].as_str().unwrap();
     let cut_short = json!({ "recallHandle": handle[..handle.len() / 4 * 4 - 4] });
-    recall(cut_short).await.is(400, "cut short");
+    recall(cut_short).await.is(400, "give the handle whole");
     assert_eq!(http.next("T/groups/G", "").await["body"], "due");
     recall(sent).await.is(400, "due already");
 }
@@ -623,7 +634,22 @@ async fn a_wrong_request_is_refused_by_name_and_stores_nothing() {
         ("T/groups/G/receive?wait=21s", "", 400, "to 20s"),
         ("T/groups/G/receive?tags=A&sql=a", "", 400, "not both"),
         ("T/groups/G/receive", r#"{"max":2}"#, 400, "in the URL"),
-        ("T/groups/G/ack?after=1s", "", 400, "takes none"),
+        (
+            "T/groups/G/receive?from=1799000000",
+            "",
+            400,
+            "milliseconds",
+        ),
+        (
+            "T/groups/G/receive?from=2999-01-01T00:00:00Z",
+            "",
+            400,
+            "future",
+        ),
+        ("T/groups/G/receive?worker=a%0Ab", "", 400, "characters of"),
+        ("T/groups/G/status?max=1", "", 400, "takes none"),
+        ("Missing/groups/G/status", "", 404, "does not exist"),
+        ("T/groups/G/ack?after=1s", "", 400, "takes worker"),
         ("T/groups/G/ack", "{}", 400, "missing field"),
         ("T/message", "x", 404, "/v1/topics/TOPIC/messages"),
     ] {
@@ -706,6 +732,8 @@ async fn each_request_needs_its_own_password_and_right() {
             stranger.post("T/messages", "x").await,
             stranger.post("T/messages?dedupId=a", "x").await,
             stranger.post("T/groups/G/receive", "").await,
+            stranger.post("T/groups/G/status", "").await,
+            stranger.post("Missing/groups/G/status", "").await,
             stranger.settle("T/groups/G/ack", &got).await,
         ] {
             answer.is(401, "curl -u");
@@ -716,10 +744,16 @@ async fn each_request_needs_its_own_password_and_right() {
         reader.post("T/messages", "x").await,
         reader.post("T/groups/Other/receive", "").await,
         seller.post("T/groups/G/receive", "").await,
+        seller.post("T/groups/G/status", "").await,
+        reader.post("T/groups/Other/status", "").await,
         seller.settle("T/groups/G/reject", &got).await,
     ] {
         answer.is(403, "permission");
     }
+    assert_eq!(
+        reader.post("T/groups/G/status", "").await.ok()["inFlight"],
+        1
+    );
     reader.settle("T/groups/G/ack", &got).await.ok();
 
     lab.ok("updateAccountQuota -c DefaultCluster -u the-seller -a +send.bytes=1");

@@ -565,6 +565,7 @@ impl<'b> Decoder<'_, 'b> {
                         attempts,
                         group_hash,
                         holder: 0,
+                        recipient: 0,
                         blame: crate::in_flight_change::Blame::default(),
                         delivered_ms,
                         due_ms,

@@ -41,6 +41,8 @@ pub struct PendingRun {
     pub group_hash: u32,
     /// The consumer for which the broker renews the invisible time; 0 for none. Not persisted.
     pub holder: u32,
+    /// The broker's number for the name of the consumer that got the last delivery; 0 for none. Not persisted.
+    pub recipient: u32,
     /// Not persisted, so a new master blames no message.
     pub blame: Blame,
     /// The time that valid receipt handles carry, which is that of the last delivery, even after a renewal. 0 if none
@@ -58,6 +60,12 @@ impl PendingRun {
     /// Whether the consumer has reported a failure, so that no handler has the messages until they are due.
     pub fn waits_for_retry(&self) -> bool {
         self.attempts > 0 && (self.delivered_ms == 0 || self.blame == Blame::Reported)
+    }
+
+    /// Whether a consumer has got the messages, and has neither reported a failure nor given them back. Its time may
+    /// have run out.
+    pub fn is_with_consumer(&self) -> bool {
+        self.attempts > 0 && !self.waits_for_retry() && self.blame != Blame::GivenBack
     }
 
     /// Builds the step that sets a new due time for `offsets`, a part of this run, keeping their attempts and holder.

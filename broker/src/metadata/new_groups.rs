@@ -79,7 +79,7 @@ impl Metadata {
         )])
     }
 
-    fn may_auto_create_group(&self, group: &str) -> bool {
+    pub(crate) fn may_auto_create_group(&self, group: &str) -> bool {
         self.config.get().broker.auto_create_subscription_group || name::is_system_group(group)
     }
 

@@ -13,7 +13,7 @@ use minimq_protocol::header::{
     EXISTING_GROUP, FETCH_AHEAD, LAST_ERROR, LONGEST_INVISIBLE_MS, MOST_FETCHED_AHEAD,
     MOST_RECEIVED, PopMessageRequest, PopMessageResponse, ReceiptHandle, STALE, TRIAL,
 };
-use minimq_protocol::internal::QUEUE_ENDS_FIELD;
+use minimq_protocol::internal::{QUEUE_ENDS_FIELD, START_TIME_FIELD};
 use minimq_protocol::{Command, Language};
 use minimq_remoting::Responder;
 use tokio::time::Instant;
@@ -60,6 +60,14 @@ fn check_range(field: &str, value: i64, min: i64, max: i64) -> Result<i64, Refus
 }
 
 fn start_position(request: &Command, header: &PopMessageRequest<'_>) -> Result<Start, Refusal> {
+    if let Some(time) = request.ext.get(START_TIME_FIELD) {
+        return time.parse().map(Start::At).map_err(|_| {
+            Refusal::new(
+                response::INVALID_PARAMETER,
+                format!("{START_TIME_FIELD} must be milliseconds since 1970"),
+            )
+        });
+    }
     // RocketMQ's `initMode` 0 means "from the first message".
     if header.init_mode == 0 {
         return Ok(Start::Beginning);
@@ -99,6 +107,13 @@ fn wanted_count(request: &Command, header: &PopMessageRequest<'_>) -> Result<i64
     check_range(FETCH_AHEAD, count, 1, MOST_FETCHED_AHEAD.into())
 }
 
+fn consumer_name(cx: &RequestContext<'_, '_>, request: &Command) -> Arc<str> {
+    match sdk_identity(request) {
+        Some((_, client_id)) => format!("{client_id:.255}").into(),
+        None => cx.connection().peer().to_string().into(),
+    }
+}
+
 /// Makes the request's filter count for its group, so that other members skip nothing that this one wants.
 fn register_reader(
     cx: &RequestContext<'_, '_>,
@@ -120,10 +135,7 @@ fn register_reader(
             }
             _ => FilterUser::Consumer(connection.id()),
         },
-        client_id: &|| match identity {
-            Some((_, client_id)) => format!("{client_id:.255}").into(),
-            None => connection.peer().to_string().into(),
-        },
+        client_id: &|| consumer_name(cx, request),
         wait_ms: header.poll_time.clamp(0, MAX_POLL_MS),
         invisible_ms: header.invisible_time,
     };
@@ -182,6 +194,7 @@ pub(crate) fn receive(cx: &mut RequestContext<'_, '_>, request: &Command) -> Res
                 .sdk_clients
                 .get_or_register(identity)
         }),
+        recipient: (broker.receives.workers.recipients).number_of(consumer_name(cx, request)),
     };
     let memory_charge = broker
         .pending_requests

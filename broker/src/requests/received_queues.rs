@@ -1,13 +1,14 @@
-//! The admin request that reports, for a group in receive mode, how many messages of each queue are in flight or have
-//! yet to be delivered.
+//! The requests that report how many of a group's messages are in flight or have yet to be delivered: for each queue in
+//! receive mode, or in total for one topic.
 
 use std::sync::Arc;
 
 use minimq_common::acl::internal::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::body::{MessageQueue, ReceivedQueues};
-use minimq_protocol::header::GetConsumerListByGroupRequest;
+use minimq_protocol::header::{GetConsumerListByGroupRequest, GetGroupBacklogRequest};
 
+use crate::base::Refusal;
 use crate::services::Broker;
 
 use super::context::{Handled, success};
@@ -51,8 +52,27 @@ pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &
                 .unwrap_or(0);
             stats.queue = MessageQueue::new(&*topic, &broker.identity.name, queue_id);
             stats.at_limit = at_limit;
+            let recipients = &broker.receives.workers.recipients;
+            stats.recipients = recipients.in_queue(broker.log.tables(), (group, &topic), queue_id);
             queues.push(stats);
         }
     }
     Ok(success(request).with_body(ReceivedQueues { queues }.to_wire()))
+}
+
+pub(crate) fn group_backlog(broker: &Arc<Broker>, request: &Command) -> Handled {
+    let header: GetGroupBacklogRequest<'_> = request.header()?;
+    let (group, topic) = (header.consumer_group, header.topic);
+    // A slave's counts may be out of date. Only a master can lock the journal.
+    drop(broker.log.journal.writer()?);
+    broker.metadata.check_group_length(group)?;
+    broker.metadata.check_topic_length(topic)?;
+    if !broker.topics.contains(topic) {
+        return Err(Refusal::no_topic(topic));
+    }
+    if !broker.metadata.may_auto_create_group(group) {
+        broker.metadata.check_group_exists(group)?;
+    }
+    let backlog = broker.receives.backlog(group, topic)?;
+    Ok(success(request).with_body(backlog.to_wire()))
 }

@@ -244,6 +244,7 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
         request::GET_RECEIVED_QUEUES => {
             cx.run_blocking_with_rights(command, received_queues::received_queues)
         }
+        request::GET_GROUP_BACKLOG => cx.run_blocking(command, received_queues::group_backlog),
         request::QUERY_CONSUMER_OFFSET => offsets::query(cx, command),
         request::UPDATE_CONSUMER_OFFSET => offsets::update(cx, &command),
         request::GET_MAX_OFFSET => offsets::max_offset(cx, &command),

@@ -88,6 +88,7 @@ pub(super) fn render_tables(tables: &Tables) -> Vec<String> {
             for (_, step) in &mut steps {
                 if let Step::AddPending(_, run) = step {
                     run.holder = 0;
+                    run.recipient = 0;
                     run.blame = crate::state::Blame::default();
                 }
             }

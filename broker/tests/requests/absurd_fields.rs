@@ -213,6 +213,7 @@ pub(crate) const SERVED: &[(i32, &[&str])] = &[
     (request::UPDATE_ACCOUNT_QUOTA, &["account", "attributes"]),
     (request::GET_QUOTAS, &[]),
     (request::GET_RECEIVED_QUEUES, &["consumerGroup"]),
+    (request::GET_GROUP_BACKLOG, &["consumerGroup", "topic"]),
     (request::GET_DEPLOYED_FILTERS, &[]),
     (request::GET_QUEUE_LOCKS, &[]),
     (request::GET_GROUP_LAGS, &[]),

@@ -321,6 +321,10 @@ pub(super) async fn valid_requests(broker: &Harness) -> Vec<(Command, i32)> {
             0,
         ),
         (with(GET_RECEIVED_QUEUES, &[("consumerGroup", "G")]), 0),
+        (
+            with(GET_GROUP_BACKLOG, &[("consumerGroup", "G"), ("topic", "T")]),
+            0,
+        ),
         (with(GET_DEAD_LETTERS, &[("group", "G")]), 0),
         (
             with(HANDLE_DEAD_LETTERS, &[("group", "G"), ("offsets", "0..1")]),

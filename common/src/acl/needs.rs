@@ -220,6 +220,7 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
                 GET_CONSUME_STATS,
                 GET_CONSUMER_RUNNING_INFO,
                 GET_RECEIVED_QUEUES,
+                GET_GROUP_BACKLOG,
             ],
             requirements: &[
                 Topic("topic", Describe),

@@ -28,14 +28,15 @@ use crate::queries::dead_letters::DeadLetters;
 use crate::queries::filter_deploy::attachments_of;
 use crate::queries::lag::{self, GroupLag, LATE_AFTER, Lag, Scope};
 use crate::queries::members::all_connections;
-use crate::queries::progress::{owners, queue_lag};
+use crate::queries::progress::{owners, queue_lag, recipients};
 use crate::queries::ranking::Order;
 
 /// The query parameters of a group's page. `name` is the group, and `manage` shows its actions. Each of the others is
 /// the page number of one list.
-const QUERY_PARAMS: [&str; 7] = [
+const QUERY_PARAMS: [&str; 8] = [
     "manage",
     "received",
+    "recipients",
     "name",
     "topics",
     "members",
@@ -103,6 +104,22 @@ fn members_table(connections: &ConsumerConnection, fields: &Fields) -> Markup {
             (member_page_links)
             h2 #subscriptions { "Subscriptions" }
             (subscriptions)
+            (page_links)
+        }
+    }
+}
+
+fn recipients_table(queues: &[ReceivedQueue], fields: &Fields) -> Markup {
+    let all = recipients(queues);
+    let (shown, page_links) = paginate_list("recipients", &all, fields);
+    let table = Table::of(shown)
+        .text("Consumer", |row| &row.name)
+        .number("Messages", |row| row.in_flight)
+        .nowrap("Since", |row| time(row.since_timestamp));
+    html! {
+        @if !all.is_empty() {
+            h2 #recipients { "Consumers that have messages in flight" }
+            (table)
             (page_links)
         }
     }
@@ -336,6 +353,7 @@ pub(super) async fn detail_page(site: &Site, fields: &Fields) -> Result<Page, Fa
         }
         (filters::group_section(attached_filters.as_deref().unwrap_or_default()))
         (members_table(&members, fields))
+        (recipients_table(&received, fields))
         (received_queues_table(group, &received, fields))
         (pulled_queues_table(group, &progress, &received, &queue_owners, fields))
     };

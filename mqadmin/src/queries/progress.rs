@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minimq_client::Error;
 use minimq_protocol::body::{
     Connection, ConsumeStats, ConsumeType, ConsumerConnection, MessageModel, MessageQueue,
-    OffsetWrapper,
+    OffsetWrapper, ReceivedQueue, Recipient,
 };
 use minimq_protocol::code::response;
 
@@ -58,6 +58,22 @@ pub(crate) async fn owners(cx: &Context, group: &str) -> BTreeMap<MessageQueue, 
         }
     }
     owners
+}
+
+/// The consumers that have messages of these queues in flight. The one that has had a message longest is first.
+pub(crate) fn recipients(queues: &[ReceivedQueue]) -> Vec<Recipient> {
+    let mut by_name = BTreeMap::<&str, Recipient>::new();
+    for in_queue in queues.iter().flat_map(|queue| &queue.recipients) {
+        let merge = |total: &mut Recipient| {
+            total.in_flight += in_queue.in_flight;
+            total.since_timestamp = total.since_timestamp.min(in_queue.since_timestamp);
+        };
+        let entry = by_name.entry(&in_queue.name).and_modify(merge);
+        entry.or_insert_with(|| in_queue.clone());
+    }
+    let mut all = Vec::from_iter(by_name.into_values());
+    all.sort_by_key(|recipient| recipient.since_timestamp);
+    all
 }
 
 pub(crate) fn queue_lag(offsets: &OffsetWrapper) -> i64 {

@@ -122,6 +122,20 @@ body! {
 }
 
 body! {
+    /// A consumer that has received messages, and has neither settled them nor lost them to another consumer.
+    #[derive(Eq)]
+    #[non_exhaustive]
+    pub struct Recipient: Standard {
+        /// The number of these messages.
+        in_flight: i64 = "inFlight";
+        /// The client id of a proxy's client, or the address of any other consumer.
+        name: String = "name";
+        /// When it got the earliest of them, ms since 1970.
+        since_timestamp: i64 = "sinceTimestamp";
+    }
+}
+
+body! {
     /// A group's progress in one queue that it consumes in receive mode.
     #[derive(Eq)]
     #[non_exhaustive]
@@ -144,6 +158,8 @@ body! {
         oldest_waits_for_retry: bool = "oldestWaitsForRetry";
         /// The queue.
         queue: MessageQueue = "queue";
+        /// Who has the messages in flight. A new master does not know that for earlier deliveries.
+        recipients: Vec<Recipient> = "recipients";
         /// Messages that were not handed out yet.
         waiting: i64 = "waiting";
     }

@@ -54,6 +54,12 @@ header! {
         signature: Option<&'a str> = b"sdkSignature",
     }
 
+    /// Request `GET_GROUP_BACKLOG` (31143).
+    pub struct GetGroupBacklogRequest<'a> {
+        consumer_group: &'a str = b"consumerGroup",
+        topic: &'a str = b"topic",
+    }
+
     /// Request `DESCRIBE_FOR_SDK` (31040), which fetches topic and group settings. Without a topic and a group it only
     /// checks the account.
     pub struct DescribeForSdkRequest<'a> {

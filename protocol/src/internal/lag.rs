@@ -74,3 +74,21 @@ body! {
         groups: BTreeMap<String, GroupReport> = "groups";
     }
 }
+
+body! {
+    /// Answer to `GET_GROUP_BACKLOG` (31143): what one group has not finished in one topic.
+    #[derive(Copy, Eq)]
+    #[non_exhaustive]
+    pub struct GroupBacklog: Standard {
+        /// The group's unhandled dead letters, from any topic.
+        dead: i64 = "dead";
+        /// Messages that were retried or given back, and are not due yet.
+        delayed: i64 = "delayed";
+        /// Messages that a consumer has, and still has time to finish.
+        in_flight: i64 = "inFlight";
+        /// The age of the oldest message that waits or is in flight. 0 if there is none.
+        oldest_age_ms: i64 = "oldestAgeMillis";
+        /// Messages that wait for a consumer, including those that a filter has yet to drop.
+        waiting: i64 = "waiting";
+    }
+}

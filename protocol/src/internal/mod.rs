@@ -78,6 +78,9 @@ pub const BACKED_UP_FIELD: &str = "backedUp";
 /// queue ids. A new group that consumes only new messages starts at these offsets.
 pub const QUEUE_ENDS_FIELD: &str = "queueEnds";
 
+/// In a POP request: a new group starts at the first message that was stored at or after this time, in ms since 1970.
+pub const START_TIME_FIELD: &str = "startTime";
+
 /// In a POP request or in `QUERY_CONSUMER_OFFSET`: a new group starts at the end even if the topic is young. Without
 /// this field, RocketMQ's rule gives the group all messages of a topic that is still wholly in memory.
 pub const STRICT_END_FIELD: &str = "strictEnd";

@@ -24,7 +24,7 @@ use minimq_protocol::header::{
     FETCH_AHEAD, LAST_ERROR, LONGEST_INVISIBLE_MS, MOST_RECEIVED, POLLING_TIMEOUT,
     PopMessageRequest, PopMessageResponse, ReceiptHandle,
 };
-use minimq_protocol::internal::STRICT_END_FIELD;
+use minimq_protocol::internal::{START_TIME_FIELD, STRICT_END_FIELD};
 use minimq_protocol::message::split_records;
 use minimq_protocol::properties::name as property;
 use minimq_protocol::refusal::RefusalKind;
@@ -95,6 +95,8 @@ pub(crate) struct ReceiveOptions {
 pub(crate) enum Start {
     Beginning,
     End,
+    /// In ms since 1970.
+    At(i64),
     /// RocketMQ's rule, which the SDKs expect: a young topic is read from its beginning.
     #[default]
     EndUnlessYoung,
@@ -241,7 +243,7 @@ fn validate_request(
         queue_id: ANY_QUEUE_ID,
         max_msg_nums: request.batch_size.min(MOST_RECEIVED),
         invisible_time: invisible_ms,
-        init_mode: (options.start != Start::Beginning).into(),
+        init_mode: matches!(options.start, Start::End | Start::EndUnlessYoung).into(),
         order: options.is_ordered,
         exp_type: Some(kind),
         exp: Some(expression),
@@ -253,8 +255,10 @@ fn validate_request(
     if options.allows_large_answer && request.batch_size > MOST_RECEIVED {
         pop = pop.with_ext(FETCH_AHEAD, &request.batch_size.to_string());
     }
-    if options.start == Start::End {
-        pop = pop.with_ext(STRICT_END_FIELD, "true");
+    match options.start {
+        Start::End => pop.ext.push(STRICT_END_FIELD, "true"),
+        Start::At(time_ms) => pop.ext.push(START_TIME_FIELD, &time_ms.to_string()),
+        Start::Beginning | Start::EndUnlessYoung => {}
     }
     Ok(ReceiveRequest {
         pop,

@@ -58,7 +58,8 @@ pub(crate) async fn send(
     request: Bytes,
     charge: &mut RequestCharge,
 ) -> Result<SendMessageResponse> {
-    let validated = validate_with_current_limit(call, || decode_messages(request.clone()), charge)
+    let decode = || decode_messages(request.clone());
+    let validated = validate_with_current_limit(call, decode, EmptyBody::Refused, charge)
         .await
         .map_err(|refusal| with_sdk_compatible_code(call, refusal))?;
     let sent = store(call, validated).await?;
@@ -203,6 +204,14 @@ fn with_sdk_compatible_code(call: &Call, mut refusal: Refusal) -> Refusal {
     refusal
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EmptyBody {
+    /// As in RocketMQ. It usually comes from a mistake.
+    Refused,
+    /// A webhook may say everything in its headers, and its sender cannot be changed.
+    Allowed,
+}
+
 pub(crate) struct ValidatedSend {
     topic: String,
     /// The topic's name as written in the request; `topic` is its name at the brokers.
@@ -222,6 +231,7 @@ fn dedup_id_of(messages: &[ValidatedMessage]) -> Option<&str> {
 pub(crate) async fn validate_with_current_limit<M>(
     call: &Call,
     decode: impl Fn() -> Result<M>,
+    empty_body: EmptyBody,
     charge: &mut RequestCharge,
 ) -> Result<ValidatedSend>
 where
@@ -229,14 +239,14 @@ where
 {
     let limit = &call.context.body_limit;
     let cached_limit = limit.get();
-    let checked = validate(call, decode()?, cached_limit, charge);
+    let checked = validate(call, decode()?, cached_limit, empty_body, charge);
     if checked
         .as_ref()
         .is_err_and(|refusal| refusal.code == code::MESSAGE_BODY_TOO_LARGE)
     {
         Box::pin(call.refresh_body_limit()).await;
         if limit.get() > cached_limit {
-            return validate(call, decode()?, limit.get(), charge);
+            return validate(call, decode()?, limit.get(), empty_body, charge);
         }
     }
     checked
@@ -266,6 +276,7 @@ fn validate(
     call: &Call,
     decoded: impl ExactSizeIterator<Item = Result<Message>>,
     max_body_bytes: usize,
+    empty_body: EmptyBody,
     charge: &mut RequestCharge,
 ) -> Result<ValidatedSend> {
     if decoded.len() == 0 {
@@ -288,6 +299,9 @@ fn validate(
             ));
         }
         let message = message::validate(&topic, message, max_body_bytes, charge)?;
+        if message.body.is_empty() && empty_body == EmptyBody::Refused {
+            return Err(Refusal::new(code::MESSAGE_BODY_EMPTY, "the body is empty"));
+        }
         // A batch is stored as a whole, in one queue. The types above `FIFO` (timed, transactional and priority) cannot
         // be batched.
         if messages.first().is_some_and(|first| {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer};
 use tokio::time::timeout;
 
 use crate::calls::context::Context;
+use crate::calls::dispatch::MAX_REQUEST_BYTES;
 use crate::http::error::{Error, ErrorName, Result};
 use crate::wire::memory::RequestCharge;
 
@@ -60,6 +61,17 @@ pub(super) async fn read(
         );
         Err(Error::new(ErrorName::RequestTimeout, message))
     })
+}
+
+/// For a route whose parameters are all in the URL. Some libraries send `{}` with any POST.
+pub(super) async fn read_empty(context: &Context, body: &mut Incoming) -> Result<RequestCharge> {
+    let (body, charge) = read(context, body, MAX_REQUEST_BYTES).await?;
+    if !matches!(body.trim_ascii(), b"" | b"{}") {
+        return Err(Error::invalid(
+            "this route takes no body: give any parameters in the URL, as in receive?max=10",
+        ));
+    }
+    Ok(charge)
 }
 
 /// Parses a JSON body. The error message shows `example` as a valid body.

@@ -1,8 +1,8 @@
 //! Who makes an HTTP request, and the session in which it runs.
 //!
-//! Many HTTP clients connect anew for each request. So all requests of one account, address and group share a session,
-//! and with it the connections to the brokers. Sharing a session grants no rights, because each request to a broker is
-//! signed with the credentials of its own HTTP request.
+//! Many HTTP clients connect anew for each request. So all requests of one account, address, group and worker share a
+//! session, and with it the connections to the brokers. Sharing a session grants no rights, because each request to a
+//! broker is signed with the credentials of its own HTTP request.
 
 use std::net::SocketAddr;
 
@@ -18,7 +18,11 @@ use tokio::time::Instant;
 use crate::calls::call::Call;
 use crate::calls::link::ConnectionContext;
 use crate::http::error::{Error, ErrorName, Result};
+use crate::http::query::Query;
 use crate::sessions::member::{Identity, Member};
+
+/// With the longest address and group, a client id then stays within its 255 bytes.
+const MAX_WORKER_LEN: usize = 64;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Peer {
@@ -26,12 +30,22 @@ pub(crate) struct Peer {
     pub(crate) is_encrypted: bool,
 }
 
-/// Reads the request's credentials, and opens its session. `group` is empty for a send.
+/// The name that a worker gives itself. It ends up in logs and in suggested commands, so it has only plain characters.
+fn worker_name(query: &mut Query) -> Result<Option<String>> {
+    let expected = format!("at most {MAX_WORKER_LEN} characters of a-zA-Z0-9_.:-");
+    query.parsed("worker", &expected, |name| {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_.:-".contains(&byte);
+        (name.len() <= MAX_WORKER_LEN && name.bytes().all(is_plain)).then(|| name.to_owned())
+    })
+}
+
+/// Reads the request's credentials, and opens its session. `group` is empty unless a worker is calling.
 pub(super) fn begin_call(
     connection: &ConnectionContext,
     peer: Peer,
     headers: &HeaderMap,
     group: &str,
+    query: &mut Query,
 ) -> Result<Call> {
     let context = &connection.context;
     let host = peer.address.ip();
@@ -59,7 +73,10 @@ pub(super) fn begin_call(
     let identity = Identity {
         client_id: match group {
             "" => format!("{host}@http"),
-            _ => format!("{host}@http-{group}"),
+            _ => match worker_name(query)? {
+                Some(worker) => format!("{host}@http-{group}@{worker}"),
+                None => format!("{host}@http-{group}"),
+            },
         },
         access_key,
     };

@@ -1,11 +1,13 @@
 //! Checks where an HTTP request comes from, and passes it to the operation of its route.
 
-use http::header::{HOST, ORIGIN};
-use http::{Method, Request, Response};
+use http::header::{ALLOW, HOST};
+use http::request::Parts;
+use http::{HeaderValue, Method, Request, Response};
 use hyper::body::Incoming;
 
 use crate::calls::link::ConnectionContext;
 use crate::calls::settle::{Backoff, Settlement};
+use crate::http::browsers;
 use crate::http::caller::{Peer, begin_call, keep_session};
 use crate::http::error::{Error, ErrorName, Reply, Result, json_response};
 use crate::http::query::Query;
@@ -14,6 +16,7 @@ use crate::http::receive::receive;
 use crate::http::route::{Operation, Route};
 use crate::http::send::Sending;
 use crate::http::settle::{delay_ms, invisible_ms, reason, settle};
+use crate::http::status::status;
 
 const OPENAPI_PATH: &str = "/v1/openapi.json";
 const OPENAPI: &str = include_str!("openapi.json");
@@ -45,17 +48,12 @@ pub(crate) async fn handle_request(
     peer: Peer,
     request: Request<&mut Incoming>,
 ) -> Answer {
-    let forbidden = |message| Answer::before_routing(Error::new(ErrorName::Forbidden, message));
     if !connection.context.config.grpc.http_enable {
-        return forbidden("HTTP is turned off at this port: set httpEnable=true, or use an SDK");
+        let message = "HTTP is turned off at this port: set httpEnable=true, or use an SDK";
+        return Answer::before_routing(Error::new(ErrorName::Forbidden, message));
     }
-    // Keep browsers out. Otherwise any web page could post to a cluster that has no users, such as one on a laptop.
-    // Browsers send `Origin` with every POST, even to the page's own host, so this check catches DNS rebinding too. A
-    // browser's GET may lack `Origin` and pass, so no GET route may touch data.
-    if request.headers().contains_key(ORIGIN) {
-        return forbidden(
-            "web pages may not use this port, so a request must not have the header Origin: call it from your server",
-        );
+    if let Err(error) = browsers::refuse_origin(request.headers()) {
+        return Answer::before_routing(error);
     }
     let path = request.uri().path();
     if path == OPENAPI_PATH && matches!(*request.method(), Method::GET | Method::HEAD) {
@@ -68,7 +66,7 @@ pub(crate) async fn handle_request(
     let operation = route.operation.label();
     let reply = run(connection, peer, &route, request).await;
     let is_admitted = matches!(reply, Ok(Reply::Admitted(_)));
-    let response = match reply {
+    let mut response = match reply {
         Ok(Reply::Admitted(json) | Reply::NothingToDo(json)) => json_response(json),
         Err(error) => {
             tracing::info!(
@@ -81,11 +79,35 @@ pub(crate) async fn handle_request(
             error.into_response()
         }
     };
+    if route.operation == Operation::Status {
+        let headers = response.headers_mut();
+        browsers::keep_private(headers);
+        headers.insert(ALLOW, HeaderValue::from_static("GET, POST"));
+    }
     Answer {
         operation,
         response,
         is_admitted,
     }
+}
+
+/// Only `status` takes GET too, because autoscalers use nothing else.
+fn check_method(
+    connection: &ConnectionContext,
+    peer: Peer,
+    operation: Operation,
+    head: &Parts,
+) -> Result<()> {
+    // Where passwords may come without TLS, a balancer has ended it.
+    let has_used_tls = peer.is_encrypted || connection.context.config.grpc.http_plain_passwords;
+    let message = match (&head.method, operation) {
+        (&Method::POST, _) => return Ok(()),
+        (&Method::GET, Operation::Status) if has_used_tls => return Ok(()),
+        (&Method::GET, Operation::Status) => return browsers::refuse_rebinding(&head.headers),
+        (_, Operation::Status) => "this route takes only GET and POST",
+        _ => "this route takes only POST, as in `curl -X POST`",
+    };
+    Err(Error::new(ErrorName::MethodNotAllowed, message))
 }
 
 async fn run(
@@ -95,18 +117,13 @@ async fn run(
     request: Request<&mut Incoming>,
 ) -> Result<Reply> {
     let (mut head, body) = request.into_parts();
-    // HTTP/2 has the host in the URL. Some senders of webhooks sign it.
-    if let Some(host) = head
-        .uri
-        .authority()
-        .and_then(|host| host.as_str().parse().ok())
+    // HTTP/2 has the host in the URL. Some senders of webhooks sign it, and it tells whether a GET is safe.
+    if matches!(route.operation, Operation::Webhook | Operation::Status)
+        && let Some(Ok(host)) = head.uri.authority().map(|host| host.as_str().parse())
     {
         head.headers.entry(HOST).or_insert(host);
     }
-    if head.method != Method::POST {
-        let message = "this route takes only POST, as in `curl -X POST`";
-        return Err(Error::new(ErrorName::MethodNotAllowed, message));
-    }
+    check_method(connection, peer, route.operation, &head)?;
     let raw_query = head.uri.query().unwrap_or_default();
     // A webhook's query belongs to its sender, and may have any form.
     let mut query = Query::parse(if route.operation == Operation::Webhook {
@@ -114,7 +131,12 @@ async fn run(
     } else {
         raw_query
     })?;
-    let call = begin_call(connection, peer, &head.headers, &route.group)?;
+    // In the session of the group's workers, a monitor's requests would keep a worker that has ended among the members.
+    let joined_group = match route.operation {
+        Operation::Status => "",
+        _ => &route.group,
+    };
+    let call = begin_call(connection, peer, &head.headers, joined_group, &mut query)?;
     let sending = Sending {
         call: &call,
         topic: &route.topic,
@@ -135,6 +157,7 @@ async fn run(
         }
         Operation::Recall => Reply::Admitted(Box::pin(recall(&call, route, query, body)).await?),
         Operation::Receive => Reply::Admitted(Box::pin(receive(&call, route, query, body)).await?),
+        Operation::Status => Reply::Admitted(Box::pin(status(&call, route, query, body)).await?),
         Operation::Acknowledge => run_settle(Settlement::Acknowledge, query, body).await?,
         Operation::Extend => {
             let invisible_ms = invisible_ms(&mut query)?;

@@ -5,6 +5,7 @@
 //! `calls`. So routing, failover, limits and shutdown work as for the SDKs. Start reading at `dispatch`.
 
 mod body;
+mod browsers;
 pub(crate) mod caller;
 pub(crate) mod dispatch;
 pub(crate) mod error;
@@ -15,3 +16,4 @@ mod receive;
 mod route;
 mod send;
 mod settle;
+mod status;

@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use minimq_protocol::internal::parse_duration;
 use percent_encoding::percent_decode_str;
 
@@ -10,6 +11,20 @@ use crate::http::error::{Error, Result};
 
 /// A message has at most 128 properties. This limit leaves room for all of them, and for as many message keys.
 const MAX_PARAMETERS: usize = 256;
+
+/// An earlier time is refused: it lies in 1970, so the client has probably given seconds instead of milliseconds.
+const EARLIEST_TIME_MS: i64 = 10_000_000_000;
+/// What `parse_time` takes, for error messages.
+pub(super) const A_TIME: &str =
+    "a time such as 2027-01-31T08:00:00Z (write + as %2B), or milliseconds since 1970";
+
+/// Returns milliseconds since 1970.
+pub(super) fn parse_time(text: &str) -> Option<i64> {
+    match text.parse::<i64>() {
+        Ok(ms) => (ms >= EARLIEST_TIME_MS).then_some(ms),
+        Err(_) => Some(text.parse::<Timestamp>().ok()?.as_millisecond()),
+    }
+}
 
 /// Decodes the escapes in a part of a URL, and refuses a `%` that starts no escape. This forces callers to escape the
 /// `%` in the names of dead-letter topics. Otherwise most unescaped names would work, but `%DLQ%dead` would be misread,

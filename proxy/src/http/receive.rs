@@ -6,20 +6,23 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::body::Incoming;
+use minimq_common::clock::Clock;
 use minimq_protocol::header::MOST_FETCHED_AHEAD;
 use serde::Serialize;
 
 use crate::calls::call::Call;
-use crate::calls::dispatch::MAX_REQUEST_BYTES;
 use crate::calls::receive::{Polled, ReceiveOptions, Start, next_batch};
 use crate::http::body;
 use crate::http::error::{Error, Result, to_json};
-use crate::http::query::Query;
+use crate::http::query::{A_TIME, Query, parse_time};
 use crate::http::route::Route;
 use crate::http::settle::{encode_receipt, invisible_ms};
 use crate::wire::{
     FILTER_SQL, FilterExpression, Message, MessageQueue, ReceiveMessageRequest, Resource, Time,
 };
+
+/// A worker whose clock is ahead by less than this may start its group "now".
+const MAX_CLOCK_SKEW_MS: i64 = 60_000;
 
 #[derive(Serialize)]
 struct Received<'a> {
@@ -127,23 +130,14 @@ pub(super) async fn receive(
         ..Default::default()
     };
     let is_ordered = query.parsed("ordered", "true or false", |text| text.parse().ok())?;
-    let start = query.parsed("from", "beginning or end", |text| match text {
-        "beginning" => Some(Start::Beginning),
-        "end" => Some(Start::End),
-        _ => None,
-    })?;
+    let start = start(&mut query)?;
     query.finish()?;
     let options = ReceiveOptions {
-        start: start.unwrap_or(Start::Beginning),
+        start,
         is_ordered: is_ordered.unwrap_or(false),
         allows_large_answer: true,
     };
-    let (body, charge) = body::read(&call.context, body, MAX_REQUEST_BYTES).await?;
-    if !matches!(body.trim_ascii(), b"" | b"{}") {
-        return Err(Error::invalid(
-            "a receive has no body: give its parameters in the URL, as in receive?max=10",
-        ));
-    }
+    let charge = body::read_empty(&call.context, body).await?;
     let call = call.with_timeout(Duration::from_millis(wait_ms as u64) + timings.http_timeout);
     let mut batch = match next_batch(call, request, options, charge).await? {
         Polled::Messages(batch) => batch,
@@ -161,6 +155,21 @@ pub(super) async fn receive(
             .collect(),
         searching: false,
     }))
+}
+
+fn start(query: &mut Query) -> Result<Start> {
+    let expected = format!("beginning, end, {A_TIME}");
+    let start = query.parsed("from", &expected, |text| match text {
+        "beginning" => Some(Start::Beginning),
+        "end" => Some(Start::End),
+        time => parse_time(time).map(Start::At),
+    })?;
+    match start {
+        Some(Start::At(time_ms)) if time_ms > Clock::system().now_ms() + MAX_CLOCK_SKEW_MS => Err(
+            Error::invalid("the parameter from lies in the future: give a past time, or end"),
+        ),
+        start => Ok(start.unwrap_or(Start::Beginning)),
+    }
 }
 
 fn filter(query: &mut Query) -> Result<Option<FilterExpression>> {

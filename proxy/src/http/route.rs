@@ -15,6 +15,7 @@ pub(super) enum Operation {
     Retry,
     Reject,
     Release,
+    Status,
 }
 
 impl Operation {
@@ -31,6 +32,7 @@ impl Operation {
             Self::Retry => "HttpRetry",
             Self::Reject => "HttpReject",
             Self::Release => "HttpRelease",
+            Self::Status => "HttpStatus",
         }
     }
 }
@@ -57,12 +59,13 @@ impl Route {
             [topic, "groups", group, "retry"] => (Operation::Retry, topic, group),
             [topic, "groups", group, "reject"] => (Operation::Reject, topic, group),
             [topic, "groups", group, "release"] => (Operation::Release, topic, group),
+            [topic, "groups", group, "status"] => (Operation::Status, topic, group),
             _ => {
                 return Err(Error::new(
                     ErrorName::NotFound,
                     "no such route: POST to /v1/topics/TOPIC/messages, /batch, /webhook or /recall, or to \
-                     /v1/topics/TOPIC/groups/GROUP/receive, /ack, /extend, /release, /retry or /reject. GET \
-                     /v1/openapi.json describes them",
+                     /v1/topics/TOPIC/groups/GROUP/receive, /ack, /extend, /release, /retry, /reject or /status. \
+                     GET /v1/openapi.json describes them",
                 ));
             }
         };

@@ -10,7 +10,6 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::HeaderMap;
 use hyper::body::Incoming;
-use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use minimq_common::clock::Clock;
 use minimq_protocol::internal::dedup::DEDUP_ID;
@@ -21,20 +20,18 @@ use serde::{Deserialize, Serialize};
 use crate::calls::call::Call;
 use crate::calls::dispatch::SEND_OVERHEAD;
 use crate::calls::send::{
-    MAX_BATCH_MESSAGES, Sent, ValidatedSend, store, validate_with_current_limit,
+    EmptyBody, MAX_BATCH_MESSAGES, Sent, ValidatedSend, store, validate_with_current_limit,
 };
 use crate::http::body::{self, AtMost};
 use crate::http::error::{Error, Reply, Result, to_json};
 use crate::http::headers::{self, Properties};
-use crate::http::query::Query;
+use crate::http::query::{A_TIME, Query, parse_time};
 use crate::wire::memory::RequestCharge;
 use crate::wire::status::{self, Refusal, code};
 use crate::wire::{Message, Property, Resource, SystemProperties, Time};
 
 /// The property with a webhook's query. No header can replace it, because their names are in lower case.
 const WEBHOOK_QUERY: &str = "httpQuery";
-/// An earlier due time is refused: it lies in 1970, so the sender has probably given seconds instead of milliseconds.
-const EARLIEST_DUE_MS: i64 = 10_000_000_000;
 const BATCH_EXAMPLE: &str = r#"{"messages":[{"body":"hello"}]}"#;
 
 /// Generates the ids of messages sent over HTTP. Every proxy puts the loopback address into its ids, and a random salt
@@ -134,7 +131,8 @@ impl Sending<'_> {
         properties.extend(query.text("dedupId")?.map(|id| (DEDUP_ID.to_owned(), id)));
         query.finish()?;
         properties.extend(headers::of_message(self.headers)?);
-        self.send_body(system, properties, body).await
+        self.send_body(system, properties, body, EmptyBody::Refused)
+            .await
     }
 
     pub(super) async fn send_webhook(&self, query: &str, body: &mut Incoming) -> Result<Vec<u8>> {
@@ -142,8 +140,13 @@ impl Sending<'_> {
         if !query.is_empty() {
             properties.push((WEBHOOK_QUERY.to_owned(), query.to_owned()));
         }
-        self.send_body(SystemProperties::default(), properties, body)
-            .await
+        self.send_body(
+            SystemProperties::default(),
+            properties,
+            body,
+            EmptyBody::Allowed,
+        )
+        .await
     }
 
     async fn send_body(
@@ -151,13 +154,15 @@ impl Sending<'_> {
         system: SystemProperties,
         properties: Properties,
         body: &mut Incoming,
+        empty_body: EmptyBody,
     ) -> Result<Vec<u8>> {
         let (body, mut charge) = self.read_body(body, |limit| limit).await?;
         let decode = || {
             let message = self.message(system.clone(), properties.clone(), body.clone());
             Ok(std::iter::once(message))
         };
-        let validated = validate_with_current_limit(self.call, decode, &mut charge).await?;
+        let validated =
+            validate_with_current_limit(self.call, decode, empty_body, &mut charge).await?;
         let sent = self.store(validated).await?;
         Ok(to_json(&results(&sent)[0]))
     }
@@ -182,7 +187,8 @@ impl Sending<'_> {
                 .into_iter();
             Ok(messages.map(|message| self.batch_message(message, &shared)))
         };
-        let validated = validate_with_current_limit(self.call, decode, &mut charge).await?;
+        let validated =
+            validate_with_current_limit(self.call, decode, EmptyBody::Refused, &mut charge).await?;
         let sent = self.store(validated).await?;
         Ok(Reply::Admitted(to_json(&BatchResult {
             messages: results(&sent),
@@ -279,12 +285,7 @@ impl Sending<'_> {
 /// The time at which a timed message is due, in ms since 1970.
 fn due_time(query: &mut Query) -> Result<Option<i64>> {
     let after = query.millis("after", 0..=i64::MAX)?;
-    let expected =
-        "a time such as 2027-01-31T08:00:00Z (write + as %2B), or milliseconds since 1970";
-    let at = query.parsed("at", expected, |text| match text.parse::<i64>() {
-        Ok(ms) => (ms >= EARLIEST_DUE_MS).then_some(ms),
-        Err(_) => Some(text.parse::<Timestamp>().ok()?.as_millisecond()),
-    })?;
+    let at = query.parsed("at", A_TIME, parse_time)?;
     match (after, at) {
         (Some(_), Some(_)) => Err(Error::invalid("give either after or at, not both")),
         (Some(delay), None) => Ok(Some(Clock::system().now_ms().saturating_add(delay))),

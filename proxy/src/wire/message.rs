@@ -229,11 +229,6 @@ fn plain_body(body: Bytes, encoding: i32, max_len: usize) -> Result<Bytes> {
         }
         _ => body,
     };
-    require(
-        !body.is_empty(),
-        code::MESSAGE_BODY_EMPTY,
-        "the body is empty",
-    )?;
     if body.len() > max_len {
         return Err(too_large());
     }

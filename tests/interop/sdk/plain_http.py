@@ -9,7 +9,7 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-from harness import BIN, INSTALLED, LIMIT, REPOSITORY, Cluster, Processes, equal
+from harness import BIN, INSTALLED, LIMIT, REPOSITORY, Cluster, Processes, equal, until
 
 GUIDE = "docs/develop/http.md"
 # Bodies and names have rules that no schema can state, so a refusal of generated data is no fault. Nor is the acceptance of
@@ -33,7 +33,7 @@ def run(folder: Path, *command: str | Path) -> str:
 
 
 def check_examples(folder: Path, address: str) -> None:
-    sent, acknowledged = run(folder, "bash", "-ec", example(GUIDE, "bash", address)).splitlines()
+    sent, acknowledged = run(folder, "bash", "-ec", example(GUIDE, "bash", address, "Orders")).splitlines()
     equal((json.loads(sent)["duplicate"], acknowledged), (False, "{}"))
     sent, received = run(folder, "bash", "-ec", example("README.md", "bash", address)).splitlines()
     (message,) = json.loads(received)["messages"]
@@ -41,8 +41,18 @@ def check_examples(folder: Path, address: str) -> None:
     for language, name, program in [("python", "job.py", "python3"), ("js", "job.mjs", "node"), ("php", "job.php", "php")]:
         (folder / name).write_text(example(GUIDE, language, address, "Jobs"))
         equal(run(folder, program, name), "hello\n")
+    check_autoscaling(folder, address)
     (folder / "hook.py").write_text(example(GUIDE, "python", address, "Hooks"))
     equal(run(folder, "python3", "hook.py"), "hello\n")
+
+
+def check_autoscaling(folder: Path, address: str) -> None:
+    """KEDA's scaler makes a GET to the trigger's `url`, and reads the number at `valueLocation`."""
+    guide = (REPOSITORY / GUIDE).read_text()
+    (path,), (field,) = re.findall(r"url: https://mq1:8081(\S+)", guide), re.findall(r"valueLocation: (\S+)", guide)
+    run(folder, "curl", "-sf", f"{address}/v1/topics/Jobs/messages", "-d", "unread")
+    until("the job is counted", lambda: json.loads(run(folder, "curl", "-sfk", f"https://{address}{path}"))[field] == 1)
+    equal(json.loads(run(folder, "bash", "-ec", example(GUIDE, "bash", address, "Jobs")))["waiting"], 1)
 
 
 def check_versions(folder: Path, address: str) -> None:

@@ -71,9 +71,7 @@ impl Positions {
     /// Whether a consumer has a message of the queue, and still has time to finish it.
     pub(crate) fn has_running_job(&self, group: &str, topic: &str, queue_id: i32) -> bool {
         let now_ms = self.clock.now_ms();
-        let is_running = |run: PendingRun| {
-            run.delivered_ms != 0 && !run.waits_for_retry() && run.due_ms > now_ms
-        };
+        let is_running = |run: PendingRun| run.is_with_consumer() && run.due_ms > now_ms;
         let tables = self.log.tables();
         let found = tables.with_in_flight_queue((group, topic), queue_id, |pending| {
             pending.runs().any(|(_, run)| is_running(run))

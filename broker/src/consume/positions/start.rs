@@ -169,6 +169,14 @@ impl Positions {
             && !name::BUILT_IN_GROUPS.contains(&group)
     }
 
+    /// Starts a new group with the messages from `time_ms` on, here and at the other sets.
+    pub(crate) fn start_at(&self, group: &str, topic: &str, time_ms: i64) -> Result<(), Refusal> {
+        let rule = EndRule::Strict;
+        self.start_as_announced(GroupQueue::new(group, topic, 0), time_ms, rule)?;
+        self.new_sets.announce(group, topic, time_ms, rule);
+        Ok(())
+    }
+
     /// Called when another set announces that the group has started there. The group gets this set's messages from
     /// `since_ms` on.
     pub(crate) fn start_as_announced(

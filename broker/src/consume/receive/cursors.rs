@@ -19,6 +19,11 @@ impl GroupWorker {
         let service = &self.service;
         let group = &*self.group;
         let topic = &*self.topic;
+        if let Start::At(time_ms) = *start
+            && !service.offsets.has_offsets(group, topic)
+        {
+            may_block(|| service.positions.start_at(group, topic, time_ms))?;
+        }
         let (ids, version) = service
             .log
             .tables()
@@ -111,7 +116,8 @@ impl GroupWorker {
         let (topic, queue_id) = self.topic_and_queue_id(id);
         let first = self.readable_offsets(id).start;
         let (requested, rule) = match start {
-            Start::Beginning => return Ok(first),
+            // A start at a time has stored offsets for all queues, so this one was added since.
+            Start::Beginning | Start::At(_) => return Ok(first),
             Start::End(rule) => (i64::MAX, *rule),
             // A queue that is not listed in `ends` was added after the consumer started, so it is read from its
             // beginning.

@@ -105,6 +105,7 @@ impl GroupWorker {
                 attempts: failures.saturating_add(1),
                 group_hash,
                 holder,
+                recipient: request.recipient,
                 blame,
                 delivered_ms: batch.pop_ms,
                 due_ms: Due::At(batch.pop_ms + request.invisible_ms).to_stored(),

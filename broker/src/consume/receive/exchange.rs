@@ -35,12 +35,16 @@ pub(crate) struct ReceiveRequest {
     pub(crate) attempt_id: Option<String>,
     /// The gRPC client on whose behalf a proxy sends the request.
     pub(crate) sdk_client: Option<Arc<SdkClient>>,
+    /// The consumer's number among the `Recipients`.
+    pub(crate) recipient: u32,
 }
 
 /// Where a group begins in a queue in which it has no offset.
 pub(crate) enum Start {
     Beginning,
     End(EndRule),
+    /// The first message that was stored at or after this time, in ms since 1970.
+    At(i64),
     /// The end offsets that the queues had when the consumer started, indexed by queue id. A value beyond a queue's
     /// current end counts as that end. Unlike `End`, this does not skip the messages that arrived between the
     /// consumer's start and this request.

@@ -16,6 +16,7 @@ use super::connection::Consumer;
 use super::directory::Directory;
 use super::exchange::{ReceiveRequest, ReceivedBatch};
 use super::recent_answers::Answer;
+use super::recipients::Recipients;
 use super::sdk_clients::SdkClients;
 use super::settlement::{DeliveryHandle, SettleJob};
 
@@ -101,6 +102,7 @@ impl Mailbox {
 pub(crate) struct Workers {
     pub(super) mailboxes: Mutex<Directory<Mailbox>, { rank::TABLE }>,
     pub(crate) sdk_clients: SdkClients,
+    pub(crate) recipients: Recipients,
     pub(super) waiters: Arc<AtomicUsize>,
 }
 

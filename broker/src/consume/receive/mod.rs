@@ -7,6 +7,7 @@
 //! - All topics of a group share one retry topic. A worker that reads a retry of another topic therefore parks it.
 
 mod archive_loads;
+mod backlog;
 mod connection;
 mod cursors;
 mod delivery;
@@ -21,6 +22,7 @@ mod priorities;
 mod queue_ref;
 mod read;
 mod recent_answers;
+mod recipients;
 mod retries;
 mod sdk_clients;
 mod search;

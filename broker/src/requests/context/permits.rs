@@ -51,6 +51,10 @@ fn may_read_archive(broker: &Broker, command: &Command) -> bool {
         request::GET_DEAD_LETTERS | request::HANDLE_DEAD_LETTERS => {
             has_archive_only_messages(&name::dlq_topic(field("group")))
         }
+        request::GET_GROUP_BACKLOG => {
+            has_archive_only_messages(field("topic"))
+                || has_archive_only_messages(&name::dlq_topic(field("consumerGroup")))
+        }
         request::CONSUMER_SEND_MSG_BACK | request::VIEW_MESSAGE_BY_ID => field("offset")
             .parse()
             .is_ok_and(|log_offset: i64| log_offset < log_start),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::ArgAction::Set;
 use clap::Args;
 use minimq_client::Error;
-use minimq_protocol::body::{ConsumeStats, MessageQueue, OffsetWrapper, ReceivedQueue};
+use minimq_protocol::body::{ConsumeStats, MessageQueue, OffsetWrapper, ReceivedQueue, Recipient};
 use minimq_protocol::name;
 use serde_json::json;
 
@@ -21,7 +21,7 @@ use crate::output::columns::{Column, formatted_cell, json_rows, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::losses;
-use crate::queries::progress::{GroupProgress, all_groups, group_stats, owners};
+use crate::queries::progress::{GroupProgress, all_groups, group_stats, owners, recipients};
 use crate::queries::ranking::Order;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
@@ -180,6 +180,14 @@ fn group_report(
             })
             .columns(received_queues, consume_mode::COLUMNS);
     }
+    let recipients = recipients(received_queues);
+    if !recipients.is_empty() {
+        json["recipients"] = json_rows(&recipients, RECIPIENT_COLUMNS);
+        report = report
+            .line("")
+            .line("These consumers have the messages in flight:")
+            .columns(&recipients, RECIPIENT_COLUMNS);
+    }
     // In plain mode the caller is always `group describe`, which prints the totals itself.
     if dialect::is_plain_mode() {
         return report.with_json(json);
@@ -190,6 +198,14 @@ fn group_report(
         .line(format!("Consume TPS: {tps:.2}"))
         .line(format!("Diff Total: {total}"))
 }
+
+const RECIPIENT_COLUMNS: &[Column<Recipient>] = &[
+    ("#Consumer", "name", |row| plain_cell(&*row.name)),
+    ("#In Flight", "inFlight", |row| plain_cell(row.in_flight)),
+    ("#Since", "since", |row| {
+        formatted_cell(row.since_timestamp, text::time_or_na(row.since_timestamp))
+    }),
+];
 
 struct QueueProgress<'a> {
     queue: &'a MessageQueue,

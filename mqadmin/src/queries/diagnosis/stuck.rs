@@ -272,7 +272,7 @@ async fn watch_member(
     if is_message_at_fault && !hanging.is_empty() && group.model == Some(MessageModel::Clustering) {
         return cx
             .map_concurrently(&hanging, |(queue, offset)| {
-                blocked_queue_finding(cx, name, queue, *offset)
+                blocked_queue_finding(cx, name, (queue, *offset), Some(id))
             })
             .await;
     }
@@ -352,7 +352,9 @@ async fn watch_receivers(
                 return false;
             };
             before.cursor = now.cursor;
+            before.recipients.clone_from(&now.recipients);
             before.oldest_attempts = now.oldest_attempts;
+            before.oldest_waits_for_retry = now.oldest_waits_for_retry;
             before.in_flight = before.in_flight.min(now.in_flight);
             true
         });
@@ -365,7 +367,13 @@ async fn watch_receivers(
                 && (is_only_still_queue || queue.cursor - queue.oldest_offset > 1)
     });
     cx.map_concurrently(&still, |queue| {
-        blocked_queue_finding(cx, &group.group, &queue.queue, queue.oldest_offset)
+        // Only if a single message is in flight is its recipient certainly that of the oldest.
+        let consumer = match &*queue.recipients {
+            [only] if queue.in_flight == 1 && !queue.oldest_waits_for_retry => Some(&*only.name),
+            _ => None,
+        };
+        let position = (&queue.queue, queue.oldest_offset);
+        blocked_queue_finding(cx, &group.group, position, consumer)
     })
     .await
 }
@@ -373,8 +381,8 @@ async fn watch_receivers(
 async fn blocked_queue_finding(
     cx: &Context,
     group: &str,
-    queue: &MessageQueue,
-    offset: i64,
+    (queue, offset): (&MessageQueue, i64),
+    consumer: Option<&str>,
 ) -> Finding {
     // Ignore read errors: the remedy needs only the offset.
     let message = message_at(cx, queue, offset).await.ok().flatten();
@@ -399,7 +407,12 @@ async fn blocked_queue_finding(
             describe_message(message, offset),
             queue_name(queue)
         ),
-        "its handler fails again and again, or does not return",
+        format!(
+            "its handler{} fails again and again, or does not return",
+            consumer
+                .map(|name| format!(" in {name}"))
+                .unwrap_or_default()
+        ),
         format!("mend the handler, or move the message to the dead letters: `{command}`"),
     );
     Finding {
