@@ -295,6 +295,10 @@ fn the_messages_that_only_a_lost_site_has_are_sent_again_unchanged() {
         begin("undecided").await
     });
     first.ok("send T later --after 10d");
+    first.ok("send T cancelled --after 10d -k cancelled");
+    WAIT.until("the recall", || {
+        first.line("timer recall T --key cancelled --yes").status == 0
+    });
     first.ok("group create G");
     commit(first, "G", "T", 0);
     first.ok("group skip G -t T -b broker-a --queue 0 --offset 0 --dead-letter --yes");

@@ -1,7 +1,7 @@
 //! `standby resend`: sends the messages that only a lost site's store has to the site that has taken over.
 //!
 //! It sends what producers had sent. What the broker derived from that is left out, because the second site derives it
-//! again: the journal, retries, dead letters, and the deliveries of timers.
+//! again: the journal, retries, dead letters, and the deliveries of timers. So is a timer that was recalled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use clap::Args;
 use minimq_client::{Error, Message};
 use minimq_common::acl::internal::is_retry_or_dlq_topic;
-use minimq_journal::Origin;
+use minimq_journal::{Change, Origin, Record, RecordKind, TIMERS_PER_BLOCK};
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name;
 use minimq_protocol::properties::name as property;
@@ -86,6 +86,48 @@ impl Tail {
     }
 }
 
+/// Finds the tail's timers that have ended without a delivery: they were recalled, or their topic was deleted. The
+/// journal says that a timer is done in any case, but after a delivery or a move only once the copy is in the log.
+#[derive(Default)]
+struct Timers {
+    /// By the queue offset of a waiting timer's latest copy: the log offset of its first record, and its topic.
+    waiting: BTreeMap<i64, (i64, String)>,
+    /// The topic of each cancelled timer, by the log offset of its first record.
+    cancelled: BTreeMap<i64, String>,
+}
+
+impl Timers {
+    /// Call it for each record, in order, with the result of `Tail::destination`.
+    fn follow(&mut self, record: &RecordRef<'_>, destination: Option<&str>) {
+        let is_timer = record.topic() == name::TIMER_TOPIC;
+        let timer = match Origin::of(record) {
+            None if is_timer => {
+                destination.map(|topic| (record.physical_offset(), topic.to_owned()))
+            }
+            Some(Origin::Timed(copied)) => self.waiting.remove(&copied).filter(|_| is_timer),
+            Some(Origin::Journal) if !self.waiting.is_empty() => return self.cancel(record.body()),
+            _ => None,
+        };
+        self.waiting
+            .extend(timer.map(|timer| (record.queue_offset(), timer)));
+    }
+
+    fn cancel(&mut self, journal_record: &[u8]) {
+        let record = Record::decode(journal_record);
+        let record = record.filter(|record| record.header.kind == RecordKind::Changes);
+        for change in record.into_iter().flat_map(|record| record.changes) {
+            if let Change::TimersDone { blocks, bits } = change {
+                let offsets = blocks.start * TIMERS_PER_BLOCK..blocks.end * TIMERS_PER_BLOCK;
+                let is_done = |offset: &i64| bits >> (offset % TIMERS_PER_BLOCK) & 1 == 1;
+                let waiting = self.waiting.range(offsets).map(|(offset, _)| *offset);
+                for offset in Vec::from_iter(waiting.filter(is_done)) {
+                    self.cancelled.extend(self.waiting.remove(&offset));
+                }
+            }
+        }
+    }
+}
+
 /// A timer keeps its due time. A delayed message waits for its level's whole time again, which only a broker knows.
 fn message_of(record: &RecordRef<'_>, topic: &str) -> Result<(Message, MessageOrigin), Failure> {
     let mut spec = MessageSpec::of_record(record).map_err(|why| {
@@ -121,12 +163,15 @@ fn message_of(record: &RecordRef<'_>, topic: &str) -> Result<(Message, MessageOr
 struct Survey {
     counts_by_topic: BTreeMap<String, u64>,
     open_transactions: usize,
+    /// By log offset.
+    cancelled_timers: BTreeSet<i64>,
     log: RecoveryReport,
 }
 
 /// Checks every message, so that nothing is sent unless all can be.
 fn survey(reader: &StoreReader, mut tail: Tail) -> Result<Survey, Failure> {
     let mut counts_by_topic = BTreeMap::<String, u64>::new();
+    let mut timers = Timers::default();
     let log = scan(reader, |record| {
         let start = record.physical_offset();
         if (start + 1..start + record.size() as i64).contains(&tail.from) {
@@ -134,7 +179,9 @@ fn survey(reader: &StoreReader, mut tail: Tail) -> Result<Survey, Failure> {
                 "--from lies inside the record at offset {start}: give the offset that the promotion has printed"
             )));
         }
-        if let Some(topic) = tail.destination(record) {
+        let destination = tail.destination(record);
+        timers.follow(record, destination);
+        if let Some(topic) = destination {
             drop(message_of(record, topic)?);
             *counts_by_topic.entry(topic.to_owned()).or_default() += 1;
         }
@@ -147,6 +194,12 @@ fn survey(reader: &StoreReader, mut tail: Tail) -> Result<Survey, Failure> {
             log.end.get()
         )));
     }
+    for topic in timers.cancelled.values() {
+        counts_by_topic
+            .entry(topic.clone())
+            .and_modify(|count| *count -= 1);
+    }
+    counts_by_topic.retain(|_, count| *count > 0);
     if let Some(topic) = tail.topic.filter(|_| counts_by_topic.is_empty()) {
         return Err(Failure::NotFound(format!(
             "this store has no message for {topic} after --from: `--dry-run` without --topic lists the topics"
@@ -155,6 +208,7 @@ fn survey(reader: &StoreReader, mut tail: Tail) -> Result<Survey, Failure> {
     Ok(Survey {
         counts_by_topic,
         open_transactions: tail.open_transactions.len(),
+        cancelled_timers: timers.cancelled.into_keys().collect(),
         log,
     })
 }
@@ -215,7 +269,8 @@ pub(crate) async fn resend(cx: &Context, args: &ResendArgs) -> Outcome {
     let set = args.store.set_name();
     let messages = spawn_reader(move |sink: &MessageSink| {
         let scanned = scan(&reader, |record| {
-            let Some(topic) = tail.destination(record) else {
+            let is_wanted = !found.cancelled_timers.contains(&record.physical_offset());
+            let Some(topic) = tail.destination(record).filter(|_| is_wanted) else {
                 return Ok(ControlFlow::Continue(()));
             };
             let (message, mut origin) = message_of(record, topic)?;
