@@ -121,7 +121,7 @@ impl Admin {
 
     async fn count_sets_in_route(&self, topic: &str) -> Result<usize> {
         match self.topic_route(topic).await {
-            Err(Error::TopicNotFound { .. } | Error::RoutePending { .. }) => Ok(0),
+            Err(error) if error.is_route_missing() => Ok(0),
             route => Ok(route?.each_broker().count()),
         }
     }

@@ -381,6 +381,12 @@ fn replace_faq_link(remark: &str) -> String {
 }
 
 impl Error {
+    /// Whether the name servers have no route for the topic: it does not exist, or its brokers have yet to register.
+    #[must_use]
+    pub fn is_route_missing(&self) -> bool {
+        matches!(self, Self::TopicNotFound { .. } | Self::RoutePending { .. })
+    }
+
     /// Whether a broker has refused because it does not know the consumer's current subscription yet. The next
     /// heartbeat carries the subscription.
     pub(crate) fn is_subscription_unknown(&self) -> bool {

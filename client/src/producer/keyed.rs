@@ -175,7 +175,7 @@ impl ProducerState {
     async fn fetch_whole_route(&self, topic: &str) -> Result<Option<Arc<Route>>> {
         match self.core.fetch_route_with_absent_sets(topic).await {
             Ok(route) => Ok(Some(Arc::new(route))),
-            Err(Error::TopicNotFound { .. } | Error::RoutePending { .. }) => Ok(None),
+            Err(error) if error.is_route_missing() => Ok(None),
             Err(error) => Err(error),
         }
     }

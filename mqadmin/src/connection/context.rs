@@ -339,7 +339,7 @@ impl Context {
     /// sets that have not joined the catalog.
     pub(crate) async fn record_unreached_sets_of_topic(&self, topic: &str) -> Result<(), Failure> {
         let sets_in_route = match self.admin.topic_route(topic).await {
-            Err(Error::TopicNotFound { .. } | Error::RoutePending { .. }) => Vec::new(),
+            Err(error) if error.is_route_missing() => Vec::new(),
             route => route?.data.broker_datas.clone(),
         };
         let topology = self.topology().await?;

@@ -117,10 +117,7 @@ impl Failure {
             Self::Client(error) => error,
             _ => return false,
         };
-        matches!(
-            error,
-            Error::TopicNotFound { .. } | Error::RoutePending { .. } | Error::GroupNotFound { .. }
-        )
+        error.is_route_missing() || matches!(error, Error::GroupNotFound { .. })
     }
 
     pub(crate) fn exit_status(&self) -> u8 {
