@@ -88,6 +88,17 @@ fn a_returning_set_revives_no_topic_and_first_use_spreads_none_meanwhile() {
 }
 
 #[test]
+fn a_name_server_that_has_started_knows_that_a_set_has_yet_to_register() {
+    let mut cluster = Setup::sets("ab").start();
+    cluster.stop("b");
+    cluster.stop("n0");
+    cluster.start("n0");
+    cluster.wait_for_registration("a");
+    let incomplete = cluster.fails("topic list", 4);
+    assert_says(&incomplete, &["broker-b was not reached"]);
+}
+
+#[test]
 fn an_elected_slave_obeys_what_its_set_has_missed() {
     let mut cluster = Setup::sets("ab").elected_pairs().start();
     cluster.ok("topic create Orders --queues 1");

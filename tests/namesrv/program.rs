@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use minimq_client::Error;
 use minimq_common::memory::Memory;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
@@ -24,6 +25,21 @@ fn run(arguments: &[&str]) -> (i32, String, String) {
 fn conf() -> String {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/conf/namesrv.conf");
     std::fs::read_to_string(path).unwrap()
+}
+
+#[tokio::test]
+async fn our_clients_hear_of_no_missing_topic_before_a_master_has_registered() {
+    let server = NameServer::start(&[]);
+    let client = minimq_client::Client::connect(&server.addr.to_string()).await;
+    let admin = client.unwrap().admin();
+    let pending = admin.topic_route("T").await.unwrap_err();
+    assert!(matches!(pending, Error::RoutePending { .. }), "{pending}");
+    assert!(server.peer().route("T").is_none());
+
+    let mut broker = server.peer();
+    broker.register(&Broker::new("broker-a", "127.0.0.1:1", 0).topic("Other", 1, 1));
+    let missing = admin.topic_route("T").await.unwrap_err();
+    assert!(matches!(missing, Error::TopicNotFound { .. }), "{missing}");
 }
 
 #[test]

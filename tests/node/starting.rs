@@ -37,6 +37,7 @@ async fn a_node_that_waits_for_a_master_calls_no_topic_missing_and_nothing_ready
         "topic describe T",
         "group describe G",
         "user list",
+        "user describe shop",
     ] {
         let run = machines.run(line);
         assert!(

@@ -231,7 +231,9 @@ impl State {
             Flavour::Fastjson
         };
         let info = if request.ext.get(WITH_ABSENT_SETS).is_some() {
-            self.view.cluster_info_with_absent_sets()
+            let mut info = self.view.cluster_info_with_absent_sets();
+            self.catalogs().add_active_sets(&mut info);
+            info
         } else {
             self.view.cluster_info()
         };

@@ -91,10 +91,13 @@ impl State {
     /// a start there are none until those have registered. A client that asks for the sets that are down also hears of
     /// a master that was lost later.
     fn why_route_is_unknown(&self, request: &Command, topic: &str) -> Option<String> {
-        let consensus = self.consensus.as_ref()?;
         let heard_sets = self.heard_sets.read();
         let Some(queues) = self.catalogs().active_queues(topic) else {
-            let expects_master = self.deployment.is_some() || consensus.may_know_sets();
+            // Without elections nothing says whether a master will come. RocketMQ's tools expect "no such topic" then.
+            let expects_master = match &self.consensus {
+                Some(consensus) => self.deployment.is_some() || consensus.may_know_sets(),
+                None => request.language == Language::Rust,
+            };
             return (heard_sets.is_empty() && expects_master).then(|| {
                 "this name server has started, and no master has registered yet".to_owned()
             });

@@ -265,7 +265,7 @@ pub(crate) async fn get(cx: &Context, args: &GetUserArgs) -> Outcome {
         .fan_out(&brokers, |addr| cx.admin.user(addr, name))
         .await?;
     let users = flatten_answers(answers, Option::into_iter);
-    if users.is_empty() && failures.is_empty() {
+    if users.is_empty() && failures.is_empty() && !brokers.is_empty() {
         return Err(Failure::NotFound(format!(
             "there is no user {name}; `mqadmin user list` shows the users"
         )));
