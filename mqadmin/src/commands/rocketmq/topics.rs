@@ -449,6 +449,8 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
     // Every master registers some topics, so an empty list may only mean that none has registered yet.
     if topics.is_empty() {
         cx.record_all_unreached_sets(Needs::Master).await?;
+    } else if cx.reach.expects_brokers.get() {
+        cx.record_all_unreached_sets(Needs::AnyMember).await?;
     }
     topics.sort();
     let includes_system_topics = args.all || !cx.is_on_terminal();
