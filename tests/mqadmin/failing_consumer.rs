@@ -39,7 +39,7 @@ impl State {
 pub(crate) struct Service {
     state: Arc<State>,
     consumer: PushConsumer,
-    client: Client,
+    pub(crate) client: Client,
     runtime: Runtime,
 }
 

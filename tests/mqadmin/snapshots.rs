@@ -39,6 +39,7 @@ const ELSEWHERE: &[&str] = &[
     "mismatch/",
     "note/",
     "consumerProgress/0: .received",
+    "consumerProgress/0: .recipients",
     "consumerProgress/1: .received",
     "found/0: .bodyHex",
     "getSyncStateSet/",

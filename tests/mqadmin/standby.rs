@@ -75,15 +75,16 @@ impl Sites {
         Self { first, ..self }
     }
 
-    /// Lets retention delete at least the first two files of the log.
-    fn expire_files(&self) {
+    /// Lets retention delete at least the first `count` files of the log.
+    fn expire_files(&self, count: i64) {
         self.first
             .ok("cluster alter --set fileReservedTime=0 --yes");
-        let second_file = log_file(&self.folder.path().join("first/broker-a/commitlog"), 1);
+        let log = self.folder.path().join("first/broker-a/commitlog");
+        let last_file = log_file(&log, count - 1);
         WAIT.until("the files are deleted", || {
             self.first
                 .ok("deleteExpiredCommitLog -c DefaultCluster --yes");
-            !second_file.exists()
+            !last_file.exists()
         });
         self.first.ok("cluster alter --set fileReservedTime=72");
     }
@@ -182,7 +183,7 @@ fn the_copy_follows_retention_and_its_queues_keep_their_offsets() {
     sites.first.send("Quiet", "expired", "");
     fill(&sites.first, "T", 4);
     sites.catch_up();
-    sites.expire_files();
+    sites.expire_files(2);
     sites.catch_up();
     let log = sites.copy.join("commitlog.unfinished");
     assert!(!log_file(&log, 0).exists() && !log_file(&log, 1).exists());
@@ -210,7 +211,7 @@ fn a_gap_or_another_history_ends_the_standby_and_keeps_its_copy() {
     other.send("Other", "not-fenced", "");
 
     fill(&sites.first, "T", 4);
-    sites.expire_files();
+    sites.expire_files(2);
     is_refused(
         sites.first.line(&sites.standby("follow")),
         "has deleted its log",
@@ -372,7 +373,7 @@ fn a_standby_without_room_for_old_and_new_files_deletes_the_old_ones_first() {
     // The disk holds 16 files, and each of these messages takes one.
     fill(&sites.first, "T", 12);
     sites.catch_up();
-    sites.expire_files();
+    sites.expire_files(10);
     fill(&sites.first, "T", 6);
     let followed = sites.first.line(&sites.standby("follow --once"));
     assert!(

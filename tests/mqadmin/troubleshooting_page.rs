@@ -59,6 +59,7 @@ fn the_commands_of_the_page_have_the_effect_that_it_describes() {
     let service = Service::start(&lab, "billing", "Orders", Fault::FailsInOrder);
 
     let finding = blocks(&page, "text").concat().replace("7F000001…", &id);
+    let finding = finding.replace("10.0.0.7@4711", service.client.client_id());
     wait_for_output(&lab, diagnose, &["Diff Total", &finding]);
     let skipped = run(&lab, skip).unwrap();
     assert!(skipped.contains("bad-price"), "{skipped}");

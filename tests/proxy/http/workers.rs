@@ -111,7 +111,7 @@ async fn an_operator_sees_which_worker_hangs() {
     let names = |rows: &Value, key: &str| {
         Vec::from_iter(rows.as_array().unwrap().iter().map(|row| row[key].clone()))
     };
-    let described = lab.json("group describe G");
+    let described = lab.verb_json("group describe G");
     assert_eq!(names(&described["members"], "clientId"), [hung, sound]);
     assert_eq!(
         names(&described["progress"]["recipients"], "name"),
