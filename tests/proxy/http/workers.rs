@@ -47,6 +47,9 @@ async fn the_status_counts_each_state_over_all_sets_and_creates_nothing() {
     // No worker asks meanwhile. An autoscaler has to start one for a replayed letter, and for a job whose worker died.
     lab.ok("dlq replay G --all --yes");
     counts_become(&http, [1, 0, 2, 0]).await;
+    lab.topic("Other", 1);
+    let elsewhere = http.post("Other/groups/G/status", "").await.ok();
+    assert_eq!(elsewhere["waiting"], 0);
     let replayed = http.next(GROUP, "invisible=1h").await;
     counts_become(&http, [0, 1, 2, 0]).await;
     let shortened = http.settle("T/groups/G/extend?invisible=1s", &replayed);

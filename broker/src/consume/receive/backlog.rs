@@ -5,20 +5,24 @@ use minimq_protocol::internal::lag::GroupBacklog;
 use minimq_protocol::name;
 
 use crate::base::Refusal;
+use crate::log::records::message_in_queue;
 use crate::state::{InFlightQueue, MAX_QUEUES};
 
 use super::connection::NO_HOLDER;
 use super::due::{Due, TopicHash};
 use super::read::read_refusal;
+use super::retries::origin_of;
 use super::service::ReceiveService;
 
+/// Only the record of an unread retry names its topic. Those of a queue beyond this number count in each topic.
+const MAX_RETRIES_READ: usize = 1_000;
+
 impl ReceiveService {
-    /// Includes the group's retry topic, whose replayed dead letters need a consumer too. Until a consumer has read
-    /// such a message its topic is unknown, so it counts in each topic of the group. Reads the disk.
+    /// Includes the topic's messages in the group's retry topic, such as replayed dead letters. Reads the disk.
     pub(crate) fn backlog(&self, group: &str, topic: &str) -> Result<GroupBacklog, Refusal> {
         let mut count = Count {
             backlog: GroupBacklog::default(),
-            topic: TopicHash::of(topic),
+            topic,
             now_ms: self.clock.now_ms(),
         };
         let retry_topic = Some(name::retry_topic(group)).filter(|retries| retries != topic);
@@ -34,7 +38,7 @@ impl ReceiveService {
 
     fn count_queue(
         &self,
-        count: &mut Count,
+        count: &mut Count<'_>,
         (group, topic): (&str, &str),
         queue_id: i32,
     ) -> Result<(), Refusal> {
@@ -47,9 +51,21 @@ impl ReceiveService {
             let position = self.positions.known_position(group, topic, queue_id);
             (None, position.unwrap_or(first))
         });
-        let unread = unread_from..self.store.reader().max_offset(topic, queue_id).get();
+        let mut unread = unread_from..self.store.reader().max_offset(topic, queue_id).get();
+        let mut oldest = oldest_pending;
+        let is_retry_queue = topic != count.topic;
+        if is_retry_queue {
+            for offset in unread.by_ref().take(MAX_RETRIES_READ) {
+                let retry = message_in_queue(&self.store, topic, queue_id, offset)?;
+                let origin = retry.as_ref().and_then(origin_of);
+                if origin.is_none_or(|origin| origin == count.topic) {
+                    count.backlog.waiting += 1;
+                    oldest.get_or_insert(offset);
+                }
+            }
+        }
         count.backlog.waiting += (unread.end - unread.start).max(0);
-        let Some(oldest) = oldest_pending.or(unread.min()) else {
+        let Some(oldest) = oldest.or(unread.min()) else {
             return Ok(());
         };
         let stored_ms = (self.archive_reads)
@@ -61,21 +77,22 @@ impl ReceiveService {
     }
 }
 
-struct Count {
+struct Count<'t> {
     backlog: GroupBacklog,
-    topic: TopicHash,
+    topic: &'t str,
     now_ms: i64,
 }
 
-impl Count {
+impl Count<'_> {
     /// Counts the pending messages from the offset `first` on. Returns the first one that waits or is in flight.
     fn add_pending(&mut self, queue: &InFlightQueue, first: i64) -> Option<i64> {
+        let own_topic = TopicHash::of(self.topic);
         let mut oldest = None;
         for (start, run) in queue.runs() {
             let offsets = start.max(first)..start + i64::from(run.len);
             let len = (offsets.end - offsets.start).max(0);
             let is_hidden = match Due::from_stored(run.due_ms) {
-                Due::Parked(topic) if topic != self.topic => continue,
+                Due::Parked(topic) if topic != own_topic => continue,
                 // The broker renews a holder's messages only once they are due.
                 Due::At(due_ms) => due_ms >= self.now_ms || run.holder != NO_HOLDER,
                 Due::Parked(_) | Due::AfterPredecessors => false,
