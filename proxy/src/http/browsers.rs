@@ -21,7 +21,8 @@ pub(super) fn refuse_origin(headers: &HeaderMap) -> Result<()> {
     ))
 }
 
-/// For a GET without TLS. With TLS, a page's name would not match the certificate.
+/// For a GET without TLS. With TLS, a page's name would not match the certificate. HTTP/2 has no `Host`, and passes,
+/// because browsers speak it only with TLS.
 pub(super) fn refuse_rebinding(headers: &HeaderMap) -> Result<()> {
     if headers.get_all(HOST).iter().all(is_beyond_dns) {
         return Ok(());

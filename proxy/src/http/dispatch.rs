@@ -1,6 +1,6 @@
 //! Checks where an HTTP request comes from, and passes it to the operation of its route.
 
-use http::header::{ALLOW, HOST};
+use http::header::ALLOW;
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response};
 use hyper::body::Incoming;
@@ -116,13 +116,7 @@ async fn run(
     route: &Route,
     request: Request<&mut Incoming>,
 ) -> Result<Reply> {
-    let (mut head, body) = request.into_parts();
-    // HTTP/2 has the host in the URL. Some senders of webhooks sign it, and it tells whether a GET is safe.
-    if matches!(route.operation, Operation::Webhook | Operation::Status)
-        && let Some(Ok(host)) = head.uri.authority().map(|host| host.as_str().parse())
-    {
-        head.headers.entry(HOST).or_insert(host);
-    }
+    let (head, body) = request.into_parts();
     check_method(connection, peer, route.operation, &head)?;
     let raw_query = head.uri.query().unwrap_or_default();
     // A webhook's query belongs to its sender, and may have any form.

@@ -15,8 +15,7 @@ const MAX_PARAMETERS: usize = 256;
 /// An earlier time is refused: it lies in 1970, so the client has probably given seconds instead of milliseconds.
 const EARLIEST_TIME_MS: i64 = 10_000_000_000;
 /// What `parse_time` takes, for error messages.
-pub(super) const A_TIME: &str =
-    "a time such as 2027-01-31T08:00:00Z (write + as %2B), or milliseconds since 1970";
+pub(super) const A_TIME: &str = "a time such as 2027-01-31T08:00:00Z (write + as %2B), or milliseconds, not seconds, since 1970";
 
 /// Returns milliseconds since 1970.
 pub(super) fn parse_time(text: &str) -> Option<i64> {

@@ -88,7 +88,7 @@ async fn missing_topic(call: &Call, topic: &str) -> Result<Error> {
     let masters = call.context.routes.local_cluster_masters().await?;
     call.describe_at(masters, &query).await?;
     let message = format!(
-        "topic {topic} does not exist: send a message to it, or create it with `mqadmin topic create {topic}`"
+        "topic {topic} does not exist: check its name, or ask again after its first message"
     );
     Ok(Error::new(ErrorName::NotFound, message))
 }

@@ -68,6 +68,7 @@ def check_versions(folder: Path, address: str) -> None:
         # The certificate is one that `minimq` has made up.
         curl = ["curl", "-sk", option, "-w", "%{http_code} %{http_version}", "--data-binary", "@large"]
         equal(run(folder, *curl, f"{scheme}://{address}/v1/topics/Large/messages").splitlines()[-1], f"200 {version}")
+        equal(run(folder, *curl[:-2], f"{scheme}://{address}/v1/topics/Large/groups/all/status").splitlines()[-1], f"200 {version}")
         # A refusal must reach curl even if it is decided before the body has arrived.
         for body in ("x", "@large"):
             assert "no such route" in run(folder, *curl[:-1], body, f"{scheme}://{address}/elsewhere")
