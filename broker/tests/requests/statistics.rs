@@ -192,6 +192,7 @@ async fn runtime_information_has_every_key_that_tools_read() {
         "remainHowManyDataToFlush",
         "commitLogDirCapacity",
         "bootTimestamp",
+        "clockMillis",
         "runtime",
         "putMessageEntireTimeMax",
         "putMessageTimesTotal",

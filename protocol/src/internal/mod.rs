@@ -88,6 +88,9 @@ pub const STRICT_END_FIELD: &str = "strictEnd";
 /// In `QUERY_CONSUMER_OFFSET`: if the group has no offset, the consumer will read the topic from its beginning.
 pub const FROM_BEGINNING_FIELD: &str = "fromBeginning";
 
+/// In a broker's runtime table: the time of its clock, in ms since 1970.
+pub const CLOCK_STAT: &str = "clockMillis";
+
 /// The prefix of the keys `lostMessages.TOPIC@GROUP`, which count the messages that were removed before the group
 /// consumed them. They appear in a broker's runtime table and in the answer to `GET_CONSUME_STATS`.
 pub const LOST_MESSAGES: &str = "lostMessages.";

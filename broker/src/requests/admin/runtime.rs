@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use minimq_protocol::body::KvTable;
 use minimq_protocol::header::MINIMQ_VERSION;
+use minimq_protocol::internal::CLOCK_STAT;
 use minimq_protocol::internal::dedup::SHORT_WINDOW;
 use minimq_protocol::internal::health::{IS_LONE_NODE, LOG_IN_DOUBT, NEEDS_NO_SLAVE};
 use minimq_protocol::internal::usage::{DELETES_EARLY, DISK_ROOM, LOG_HOURS, LOG_RATE};
@@ -61,6 +62,7 @@ impl StatsTable {
 
     fn add_broker_state(&mut self, broker: &Broker) {
         self.put("bootTimestamp", broker.started_ms);
+        self.put(CLOCK_STAT, broker.clock.now_ms());
         let seconds = (broker.clock.now_ms() - broker.started_ms).max(0) / 1000;
         let days = seconds / 86_400;
         let hours = seconds / 3600 % 24;

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use minimq_protocol::internal::CLOCK_STAT;
+
 use super::{Finding, Severity, finding};
 use crate::queries::cluster::Node;
 
@@ -42,9 +44,12 @@ fn uptime_s(text: &str) -> Option<i64> {
     Some(sum)
 }
 
-/// By how many seconds a broker's clock is ahead of this machine's; negative if it is behind. The broker's start time
-/// and uptime add up to its current time.
+/// By how many seconds a broker's clock is ahead of this machine's; negative if it is behind.
 fn clock_difference_s(stats: &BTreeMap<String, String>, local_time_ms: i64) -> Option<i64> {
+    if let Some(clock_ms) = stats.get(CLOCK_STAT) {
+        return Some((clock_ms.parse::<i64>().ok()? - local_time_ms) / 1000);
+    }
+    // RocketMQ's brokers tell only their start and their uptime. These add up to their time, unless it was set back.
     let boot_ms: i64 = stats.get("bootTimestamp")?.parse().ok()?;
     let uptime = uptime_s(stats.get("runtime")?)?;
     Some((boot_ms - local_time_ms) / 1000 + uptime)
@@ -72,5 +77,9 @@ mod tests {
         assert_eq!(clock_difference_s(&stats, 1_000_100_000), Some(0));
         assert_eq!(clock_difference_s(&stats, 1_000_040_000), Some(60));
         assert_eq!(clock_difference_s(&BTreeMap::new(), 0), None);
+
+        let mut set_back = stats;
+        set_back.insert(CLOCK_STAT.to_owned(), "5000".to_owned());
+        assert_eq!(clock_difference_s(&set_back, 5_000), Some(0));
     }
 }
