@@ -290,6 +290,9 @@ fn a_restored_broker_deletes_orphans_only_after_an_adoption() {
     WAIT.until("the diagnosis", || {
         diagnosis(&lab).contains("`mqadmin archive adopt -b broker-a`")
     });
+    let found = diagnosis(&lab);
+    assert!(found.contains("stop all members of broker-a"), "{found}");
+    assert_eq!(found.matches("was restored from").count(), 1, "{found}");
     lab.ok("archiveAdopt -b broker-a --dry-run");
     assert_eq!(status(&lab)["readOnly"], true);
     assert!(

@@ -194,6 +194,13 @@ fn three_more_machines_join_as_a_second_set_and_take_the_users_of_the_first() {
         &machines.refusal(4, &[3, 4, 5], "--key cluster.key"),
         &[&format!("belongs to the broker set {second}")],
     );
+    for machine in [3, 5] {
+        machines.node(machine).kill();
+    }
+    WAIT.until("the advice for a set without nodes", || {
+        let health = machines.run("cluster health").out;
+        health.contains("restore its backup") && !health.contains("on a new one")
+    });
 }
 
 #[test]

@@ -90,6 +90,12 @@ fn two_empty_disks_found_no_second_cluster() {
     assert!(!machines.is_ready(0) && !machines.is_ready(1));
     let health = machines.run("cluster health").out;
     assert!(!health.contains("to empty a node"), "{health}");
+    let gateway = machines.ports[2] + PROXY_OFFSET;
+    let through_gateway = WAIT.until("a finding for the empty nodes", || {
+        let health = machines.run(&format!("cluster health -n 127.0.0.1:{gateway}"));
+        Some(health.out).filter(|out| out.contains("address not reached"))
+    });
+    assert_says(&through_gateway, &["its broker has not registered"]);
     machines.lose(1);
     WAIT.until("health names the way out", || {
         machines

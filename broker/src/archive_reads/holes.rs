@@ -33,7 +33,7 @@ impl Hole {
         let Self { queue_id, offset } = self;
         format!(
             "the archive has a hole at offset {offset} of queue {queue_id} of topic {topic}. Put its objects back from \
-             a copy if you have one, and run `mqadmin archive adopt`, which gives up what is still missing"
+             a copy if you have one, and run `mqadmin archive adopt -b SET`, which gives up what is still missing"
         )
     }
 }

@@ -104,20 +104,20 @@ impl Archiver {
             (Some(owner), _) if has_restored_file || owner.ownership == Ownership::Restored => {
                 format!(
                     "this broker was restored from a backup, and only reads {storage}. While the original broker runs, \
-                     as during a rescue or a drill, leave it so. If that one is gone for good, stop this one and run \
+                     as during a rescue or a drill, leave it so. If that one is gone for good, stop this set and run \
                      `mqbroker --restore-archive`, or, to do without the messages that were archived after the backup, \
-                     `mqadmin archive adopt`. Both take the archive from the original"
+                     `mqadmin archive adopt -b SET`. Both take the archive from the original"
                 )
             }
             (Some(owner), Some(id)) if owner.id == id => return Ok(()),
             (_, Some(_)) => format!(
                 "{storage} belongs to another store, so this broker writes nothing there. If that store is gone for \
-                 good, stop this broker and run `mqbroker --restore-archive`. If this one has lost its journal, run \
-                 `mqadmin archive adopt`. Otherwise change archiveLocation"
+                 good, stop this set and run `mqbroker --restore-archive`. If this one has lost its journal, run \
+                 `mqadmin archive adopt -b SET`. Otherwise change archiveLocation"
             ),
             (_, None) => format!(
                 "{storage} lacks the marker {MARKER} of this broker set. Check archiveLocation: a folder must be \
-                 mounted, and shared by all members. If the archive is lost, run `mqadmin archive adopt`"
+                 mounted, and shared by all members. If the archive is lost, run `mqadmin archive adopt -b SET`"
             ),
         };
         Err(Refusal::error(why))

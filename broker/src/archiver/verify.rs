@@ -162,7 +162,7 @@ impl Archiver {
             {
                 return Some(format!(
                     "the segment {name} of the archive is missing or damaged: put it back from a copy and run `mqadmin \
-                     archive verify`. To give its messages up, delete it and run `mqadmin archive adopt`"
+                     archive verify`. To give its messages up, delete it and run `mqadmin archive adopt -b SET`"
                 ));
             }
             self.state.lock().damaged_segments.remove(&name);

@@ -47,6 +47,7 @@ use crate::output::text;
 pub const MAX_CLOCK_SKEW_S: i64 = 5;
 /// The kind of finding for a failure that a server reports about itself.
 const KIND_UNHEALTHY: &str = "cannot do its job";
+const KIND_AT_RISK: &str = "at risk";
 /// The kind of finding for a server that the user's account may not examine.
 const KIND_NOT_EXAMINED: &str = "not examined";
 

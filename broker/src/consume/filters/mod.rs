@@ -31,7 +31,7 @@ pub(crate) use manage::DeploymentPlan;
 pub(crate) use missing::MissingAttachments;
 
 pub(crate) const NO_SERVER: &str = "no filter server of this release is registered at this broker. Start mqfiltersrv \
-    with it as connectWhichBroker";
+    with it as connectWhichBroker, or start `minimq` without `--filter-servers 0`";
 
 pub(crate) struct Filters {
     pub(crate) config: Arc<Config<BrokerConfig>>,

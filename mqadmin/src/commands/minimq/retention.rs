@@ -369,7 +369,7 @@ async fn verify(cx: &Context, args: &ArchivesArgs) -> Outcome {
         if !faults.is_empty() {
             report = report.with_failure(format!(
                 "the archive of {addr} has {}: put the objects back from a copy, or give their messages up: delete \
-                 them, and run `mqadmin archive adopt`",
+                 them, and run `mqadmin archive adopt -b {addr}`",
                 text::count(faults.len(), "fault")
             ));
         }

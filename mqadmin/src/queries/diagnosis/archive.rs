@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minimq_protocol::body::ArchiveStatus;
 use minimq_protocol::internal::MASTER_ID;
 
-use super::{Finding, KIND_UNHEALTHY, Master, Severity, finding};
+use super::{Finding, KIND_AT_RISK, KIND_UNHEALTHY, Master, Severity, finding};
 use crate::connection::context::{BrokerAddress, Context};
 use crate::output::text;
 use crate::queries::cluster::Node;
@@ -41,15 +41,17 @@ fn check_archive_error(node: &Node, status: &ArchiveStatus, findings: &mut Vec<F
     };
     let set = &node.broker.address.broker_name;
     // Replace the generic health finding, which has the same reason but no specific remedy.
-    findings.retain(|existing| !(existing.kind == KIND_UNHEALTHY && existing.reason == *error));
+    let is_generic = |existing: &Finding| [KIND_UNHEALTHY, KIND_AT_RISK].contains(&existing.kind);
+    findings.retain(|existing| !(is_generic(existing) && existing.reason == *error));
     // An archive is read-only for a set that does not own it, as after a restore. `archive adopt` makes the set its
     // owner.
     let (kind, remedy) = if status.is_read_only {
         (
             "archive not adopted",
             format!(
-                "if no other broker uses this archive any more, stop this one and run `mqbroker --restore-archive`; \
-                 `mqadmin archive adopt -b {set}` takes only what this store knows"
+                "if no other broker uses this archive any more, stop all members of {set}, run `mqbroker \
+                 --restore-archive` on the master's store with the options in docs/reference/recovery.md, and start the \
+                 others with empty stores; `mqadmin archive adopt -b {set}` takes only what this store knows"
             ),
         )
     } else {

@@ -2,15 +2,16 @@
 
 use minimq_protocol::internal::health::{Impact, LOG_IN_DOUBT, Problem, ProblemKind};
 
-use super::{Finding, KIND_NOT_EXAMINED, KIND_UNHEALTHY};
+use super::{Finding, KIND_AT_RISK, KIND_NOT_EXAMINED, KIND_UNHEALTHY};
 use crate::queries::cluster::{BrokerSet, ClusterState, Elections, Layout, Node};
 
 /// The kinds of findings in which one cause produces the same `reason` text at every affected server.
-const MERGEABLE_KINDS: [&str; 5] = [
+const MERGEABLE_KINDS: [&str; 6] = [
     KIND_UNHEALTHY,
-    "at risk",
+    KIND_AT_RISK,
     KIND_NOT_EXAMINED,
     "archive failing",
+    "archive not adopted",
     "name server without leader",
 ];
 

@@ -26,7 +26,7 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
                 Health::Unreachable(why) if node.is_registered || node.is_running() => {
                     findings.push(
                         disks::examine(node)
-                            .unwrap_or_else(|| unreachable_finding(state.layout, node, why)),
+                            .unwrap_or_else(|| unreachable_finding(state, node, why)),
                     );
                 }
                 // `replicas.rs` reports a set without any running broker, as a single finding.
@@ -41,6 +41,9 @@ pub(super) fn examine(state: &ClusterState) -> Vec<Finding> {
     }
     findings
 }
+
+const IF_DISKS_ARE_LOST: &str = "If half of the nodes or more have lost their data, follow \"If two disks are lost\" \
+    in docs/reference/nodes.md";
 
 fn node_down_finding(state: &ClusterState, set: &BrokerSet, node: &Node) -> Finding {
     let is_halted = causes::is_halted_by_lost_nodes(state, set);
@@ -57,9 +60,14 @@ fn node_down_finding(state: &ClusterState, set: &BrokerSet, node: &Node) -> Find
          check its log and its network";
     let remedy = match causes::forced_election(set) {
         // Neither a new name server nor an election is possible without a majority.
-        _ if node.name_server_addr().is_some() && causes::cannot_elect(state) => {
-            "start `minimq node` on that machine, with its data; if it runs, check its log and its network. If half of \
-             the nodes or more have lost their data, follow \"If two disks are lost\" in docs/reference/nodes.md"
+        _ if node.name_server_addr().is_some() && causes::cannot_elect(state) => format!(
+            "start `minimq node` on that machine, with its data; if it runs, check its log and its network. \
+             {IF_DISKS_ARE_LOST}"
+        ),
+        // An empty node has nobody to copy from.
+        _ if set.running_count() == 0 => {
+            "start `minimq node` on that machine, with its data; if it runs, check its log and its network. If all \
+             nodes of the set have lost their data, restore its backup, as in docs/operate/back-up.md"
                 .to_owned()
         }
         // Do not suggest a new machine: the lost one may have the only complete log.
@@ -83,8 +91,17 @@ fn node_down_finding(state: &ClusterState, set: &BrokerSet, node: &Node) -> Find
     )
 }
 
-fn unreachable_finding(layout: Layout, node: &Node, why: &str) -> Finding {
-    let remedy = match layout {
+fn unreachable_finding(state: &ClusterState, node: &Node, why: &str) -> Finding {
+    let unregistered;
+    let remedy = match state.layout {
+        // The port is not to blame: the gateway passes requests only to registered brokers.
+        Layout::Nodes if !node.is_registered => {
+            unregistered = format!(
+                "the node runs, but its broker has not registered: its log says why. {IF_DISKS_ARE_LOST}. After a \
+                 restore or a promotion, follow \"If old folders have stayed\" in docs/operate/back-up.md instead"
+            );
+            &unregistered
+        }
         Layout::OneProcess => {
             "start `minimq` with a --host that clients reach; behind mapped ports, give -n the gateway (port 8081)"
         }

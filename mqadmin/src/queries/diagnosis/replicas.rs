@@ -353,7 +353,7 @@ fn check_filter_servers(state: &ClusterState, set: &BrokerSet) -> Vec<Finding> {
     let reason = "another member of its set has one; while this one is master, consumers with a WebAssembly filter get \
                   nothing";
     let remedy = match state.layout {
-        Layout::Nodes => "start all nodes with the same --filter-servers",
+        Layout::Nodes => "start this node without `--filter-servers 0`",
         _ => "start a mqfiltersrv with this address as connectWhichBroker",
     };
     let is_registered_and_reachable = |node: &Node| node.role().is_some();

@@ -2,7 +2,7 @@
 
 use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
 
-use super::{Finding, KIND_NOT_EXAMINED, KIND_UNHEALTHY, Severity, finding};
+use super::{Finding, KIND_AT_RISK, KIND_NOT_EXAMINED, KIND_UNHEALTHY, Severity, finding};
 use crate::queries::health::{Health, NEEDS_ACCOUNT};
 
 pub(super) fn findings_from_health(subject: &str, health: &Health) -> Vec<Finding> {
@@ -26,7 +26,7 @@ pub(super) fn findings_from_health(subject: &str, health: &Health) -> Vec<Findin
 pub(super) fn finding_from_problem(subject: &str, problem: &Problem) -> Finding {
     let (severity, kind) = match problem.impact {
         Impact::NotReady | Impact::Degraded => (Severity::Error, KIND_UNHEALTHY),
-        Impact::Warning => (Severity::Warning, "at risk"),
+        Impact::Warning => (Severity::Warning, KIND_AT_RISK),
     };
     finding(
         severity,
