@@ -13,9 +13,7 @@ public final class Main {
     private Main() {}
 
     public static void main(String[] arguments) throws ApiException {
-        ApiClient client = new ApiClient();
-        client.updateBaseUri(arguments[0]);
-        DefaultApi mq = new DefaultApi(client);
+        DefaultApi mq = new DefaultApi(new ApiClient().setBasePath(arguments[0]));
         String topic = arguments[1];
 
         mq.send(topic, new File(arguments[2]), null, null, null, null, null, null, null, null, null);

@@ -46,7 +46,7 @@ def build_go(folder: Path) -> Command:
 
 
 def build_java(folder: Path) -> Command:
-    generate(folder, "-g", "java", "--library", "native")
+    generate(folder, "-g", "java")
     run(folder, "mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=jars", "-DincludeScope=compile")
     run(folder, "javac", "-proc:none", "-cp", "jars/*", "-d", "classes", *(folder / "src/main").rglob("*.java"))
     run(folder, "javac", "-Xlint:all,-path", "-Werror", "-proc:none", "-cp", "classes:jars/*", "-d", "classes", PROGRAMS / "Main.java")
