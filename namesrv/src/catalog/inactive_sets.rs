@@ -5,7 +5,6 @@
 //! still cannot diverge, since decoded values are used only in answers and never change the replicated state.
 
 use minimq_protocol::Command;
-use minimq_protocol::body::ClusterInfo;
 use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
 use minimq_protocol::internal::catalog::map::{INACTIVE_SETS_FIELD, Opaque};
 use minimq_protocol::internal::catalog::setting::{Kind, Setting};
@@ -16,22 +15,6 @@ impl Catalogs {
     pub(crate) fn is_inactive(&self, cluster: &str, set: &str) -> bool {
         self.get(cluster)
             .is_some_and(|catalog| catalog.state_of(set) != SetState::Active)
-    }
-
-    /// Lists each active set under its cluster, even one that has not registered since this name server started. A tool
-    /// would otherwise take the sets that have registered for the whole cluster.
-    pub(crate) fn add_active_sets(&self, info: &mut ClusterInfo) {
-        for cluster in self.clusters() {
-            let sets = self.get(cluster).into_iter();
-            let sets = sets.flat_map(|catalog| catalog.entries_of_kind(Kind::Set));
-            for (set, _) in sets.filter(|(set, _)| !self.is_inactive(cluster, set)) {
-                let listed = info.cluster_addr_table.entry(cluster.to_owned());
-                let listed = listed.or_default();
-                if listed.iter().all(|name| name != set) {
-                    listed.push(set.to_owned());
-                }
-            }
-        }
     }
 
     /// Lists the inactive sets in a header field of `answer`. A proxy keeps a set's queues in its routes while the set

@@ -231,9 +231,7 @@ impl State {
             Flavour::Fastjson
         };
         let info = if request.ext.get(WITH_ABSENT_SETS).is_some() {
-            let mut info = self.view.cluster_info_with_absent_sets();
-            self.catalogs().add_active_sets(&mut info);
-            info
+            self.view.cluster_info_with_absent_sets()
         } else {
             self.view.cluster_info()
         };
