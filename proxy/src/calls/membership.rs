@@ -193,13 +193,19 @@ impl Call {
         }
     }
 
-    /// Creates a topic at all brokers of one cluster that allow automatic creation. They must all get it at once,
-    /// because adding brokers later would change the queue of a FIFO message group, and so break its order.
-    async fn create_topic(&self, topic: &str) -> Result<Arc<Route>> {
-        let mut query = DescribeForSdkRequest {
+    /// Lets a broker check the client's rights, so that only a permitted client learns that the topic is missing.
+    pub(crate) async fn authorize_missing_topic(&self, topic: &str) -> Result<()> {
+        let query = DescribeForSdkRequest {
             topic: Some(topic),
             ..Default::default()
         };
+        let masters = self.context.routes.local_cluster_masters().await?;
+        self.describe_at(masters, &query).await.map(drop)
+    }
+
+    /// Creates a topic at all brokers of one cluster that allow automatic creation. They must all get it at once,
+    /// because adding brokers later would change the queue of a FIFO message group, and so break its order.
+    async fn create_topic(&self, topic: &str) -> Result<Arc<Route>> {
         // The brokers that allow automatic creation are those that have the template topic.
         let template = self.fresh_route(name::AUTO_CREATE_TOPIC).await?;
         let masters = self.context.routes.masters_for_new_topic(&template);
@@ -219,12 +225,13 @@ impl Call {
             )
         };
         if is_retry_or_dlq || masters.is_empty() {
-            // The topic cannot be created. Let a broker check the client's rights first, so that only a permitted
-            // client learns that the topic is missing.
-            self.describe_at(self.context.routes.local_cluster_masters().await?, &query)
-                .await?;
+            self.authorize_missing_topic(topic).await?;
         } else {
-            query.creates = true;
+            let query = DescribeForSdkRequest {
+                topic: Some(topic),
+                creates: true,
+                ..Default::default()
+            };
             let request = Command::request_with(request::DESCRIBE_FOR_SDK, &query);
             // Leave half of the time for fetching the route, in case a broker hangs.
             let call = self.with_timeout(self.time_left() / 2);

@@ -5,7 +5,7 @@ use futures_util::future::try_join_all;
 use hyper::body::Incoming;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
-use minimq_protocol::header::{DescribeForSdkRequest, GetGroupBacklogRequest};
+use minimq_protocol::header::GetGroupBacklogRequest;
 use minimq_protocol::internal::lag::GroupBacklog;
 use serde::Serialize;
 
@@ -55,7 +55,12 @@ pub(super) async fn status(
     };
     let sets = call.route(header.topic).await?;
     if sets.brokers.is_empty() {
-        return Err(missing_topic(call, header.topic).await?);
+        call.authorize_missing_topic(header.topic).await?;
+        let message = format!(
+            "topic {} does not exist: check its name, or ask again after its first message",
+            header.topic
+        );
+        return Err(Error::new(ErrorName::NotFound, message));
     }
     // A set that does not answer fails the request. An autoscaler would take a partial count for a smaller backlog.
     let asked = (sets.brokers.iter()).map(|set| backlog_at(call, &set.name, &header));
@@ -77,18 +82,4 @@ async fn backlog_at(
         let reason = format!("the answer of broker {set} is damaged: {error}");
         Refusal::new(code::INTERNAL_SERVER_ERROR, reason)
     })
-}
-
-/// Lets a broker check the client's rights first, so that only a permitted client learns that the topic is missing.
-async fn missing_topic(call: &Call, topic: &str) -> Result<Error> {
-    let query = DescribeForSdkRequest {
-        topic: Some(topic),
-        ..Default::default()
-    };
-    let masters = call.context.routes.local_cluster_masters().await?;
-    call.describe_at(masters, &query).await?;
-    let message = format!(
-        "topic {topic} does not exist: check its name, or ask again after its first message"
-    );
-    Ok(Error::new(ErrorName::NotFound, message))
 }
