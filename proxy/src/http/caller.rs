@@ -32,8 +32,8 @@ pub(crate) struct Peer {
 
 /// The name that a worker gives itself. It ends up in logs and in suggested commands, so it has only plain characters.
 fn worker_name(query: &mut Query) -> Result<Option<String>> {
-    let expected = format!("at most {MAX_WORKER_LEN} characters of a-zA-Z0-9_.:-");
-    query.parsed("worker", &expected, |name| {
+    let expected = format_args!("at most {MAX_WORKER_LEN} characters of a-zA-Z0-9_.:-");
+    query.parsed("worker", expected, |name| {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_.:-".contains(&byte);
         (name.len() <= MAX_WORKER_LEN && name.bytes().all(is_plain)).then(|| name.to_owned())
     })

@@ -1,5 +1,6 @@
 //! The parameters in a request's URL. An operation takes the parameters that it knows, and any others are refused.
 
+use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -97,7 +98,7 @@ impl Query {
     pub(super) fn parsed<T>(
         &mut self,
         name: &'static str,
-        expected: &str,
+        expected: impl Display,
         parse: impl FnOnce(&str) -> Option<T>,
     ) -> Result<Option<T>> {
         let Some(text) = self.text(name)? else {

@@ -110,10 +110,14 @@ pub(super) async fn receive(
 ) -> Result<Vec<u8>> {
     let timings = &call.context.timings;
     let longest_wait_ms = timings.max_receive_wait.as_millis() as i64;
-    let max = query.parsed("max", &format!("from 1 to {MOST_FETCHED_AHEAD}"), |text| {
-        let max = text.parse().ok()?;
-        (1..=MOST_FETCHED_AHEAD).contains(&max).then_some(max)
-    })?;
+    let max = query.parsed(
+        "max",
+        format_args!("from 1 to {MOST_FETCHED_AHEAD}"),
+        |text| {
+            let max = text.parse().ok()?;
+            (1..=MOST_FETCHED_AHEAD).contains(&max).then_some(max)
+        },
+    )?;
     let wait_ms = query
         .millis("wait", 0..=longest_wait_ms)?
         .unwrap_or(longest_wait_ms);
@@ -158,8 +162,8 @@ pub(super) async fn receive(
 }
 
 fn start(query: &mut Query) -> Result<Start> {
-    let expected = format!("beginning, end, {A_TIME}");
-    let start = query.parsed("from", &expected, |text| match text {
+    let expected = format_args!("beginning, end, {A_TIME}");
+    let start = query.parsed("from", expected, |text| match text {
         "beginning" => Some(Start::Beginning),
         "end" => Some(Start::End),
         time => parse_time(time).map(Start::At),
