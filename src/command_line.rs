@@ -8,14 +8,13 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Parser, Subcommand, ValueEnum};
-use minimq_broker::internal::access_address;
+use minimq_common::access_address::AccessAddress;
 use minimq_common::config::{Reading, Value, environment_name};
-use minimq_common::internal::AccessAddress;
 use minimq_common::logging::{self, LogConfig, LogFilter};
 use minimq_common::shutdown::Shutdown;
 use minimq_common::{limits, ready};
 use minimq_mqadmin::Console;
-use minimq_protocol::internal::gateway::ACCESS_ADDRESS;
+use minimq_protocol::gateway::ACCESS_ADDRESS;
 
 use crate::cluster::{CatalogMode, Cluster, ClusterBuilder};
 use crate::console::start_console;
@@ -221,9 +220,8 @@ pub fn broker(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 
 /// Runs `mqproxy` with the arguments of the process.
 #[cfg(feature = "proxy")]
-#[doc(hidden)]
 pub fn proxy() -> ExitCode {
-    minimq_proxy::internal::run_with_broker(std::env::args_os(), &proxy::host(None), broker)
+    minimq_proxy::run_with_broker(std::env::args_os(), &proxy::host(None), broker)
 }
 
 fn cluster_builder(options: &Options) -> Result<ClusterBuilder, String> {
@@ -362,7 +360,7 @@ fn start(options: &Options) -> Result<(), String> {
                 );
             }
             if options.host.is_unspecified() {
-                explain_addresses(&cluster, access_address(&config.get()));
+                explain_addresses(&cluster, config.get().access_address());
             }
         }
         let console_port = match options.port {

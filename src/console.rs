@@ -22,7 +22,7 @@ pub(crate) fn start_console(
             bind.ip()
         );
     }
-    minimq_mqadmin::internal::start_console_on(name_server, bind, tls_settings, has_access_control)
+    minimq_mqadmin::Console::start(name_server, bind, tls_settings, has_access_control)
         .inspect_err(|why| eprintln!("warning: cannot start the console: {why}"))
         .ok()
 }

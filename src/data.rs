@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use minimq_common::internal::create_private_folder;
+use minimq_common::private_folder::create_private_folder;
 use minimq_common::temporary::TemporaryFolder;
 
 const MIN_FREE_BYTES: u64 = 512 * 1024 * 1024;

@@ -24,9 +24,9 @@
 // - The *setup* creates the catalog and the first user, and applies the file of `--apply`.
 
 #![forbid(unsafe_code)]
+#![warn(missing_docs)]
 
 mod cluster;
-#[doc(hidden)]
 pub mod command_line;
 mod console;
 mod data;

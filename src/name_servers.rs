@@ -5,12 +5,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use minimq_common::acl::internal::UserSettings;
+use minimq_common::acl::UserSettings;
 use minimq_common::config::{Config, Sources};
 use minimq_namesrv::consensus::LogError;
-use minimq_namesrv::internal::{self, Embedding, InNode};
-use minimq_namesrv::{Running, StartError};
-use minimq_protocol::internal::health::Deployment;
+use minimq_namesrv::{Embedding, InNode, NameServer, Running, StartError};
+use minimq_protocol::report::health::Deployment;
 use minimq_remoting::address::reserve;
 
 use crate::data::DataError;
@@ -165,7 +164,7 @@ pub(crate) fn start_member(
         deployment: setup.deployment.clone(),
         ..Embedding::default()
     };
-    Ok(internal::start(
+    Ok(NameServer::start_embedded(
         Arc::new(Config::load(&sources)?),
         embedding,
     )?)

@@ -3,22 +3,25 @@
 
 #[cfg(feature = "proxy")]
 pub(crate) use role::host;
-pub(crate) use role::{INSIDE_BROKER, Running, dismiss_clients, start};
+pub(crate) use role::{INSIDE_BROKER, Running, start};
 
 #[cfg(feature = "proxy")]
 mod role {
     use std::io::ErrorKind;
     use std::path::Path;
 
-    use minimq_broker::internal::LocalBrokers;
-    use minimq_broker::{BrokerConfig, StartProxy};
+    use minimq_broker::{BrokerConfig, LocalBrokers, StartProxy};
     use minimq_common::config::{Config, Origin, Section, Sources, find_key};
     use minimq_common::ready;
-    use minimq_proxy::internal::{Host, JsonFile, check, start_in};
-    use minimq_proxy::{ProxyConfig, StartError};
-
     pub(crate) use minimq_proxy::Running;
-    pub(crate) use minimq_proxy::internal::dismiss_clients;
+    use minimq_proxy::{Host, JsonFile, Proxy, ProxyConfig, StartError, Timings, check};
+
+    fn start_beside(
+        local: &LocalBrokers,
+        config: &Config<ProxyConfig>,
+    ) -> Result<Running, StartError> {
+        Proxy::start_embedded(config, Timings::default(), &host(Some(local)))
+    }
 
     /// The callbacks with which `mqbroker --enable-proxy` checks and starts its proxy. `json_file` is the proxy's own
     /// configuration file (option `-pc`). It may name the broker's file, which `broker_file` returns.
@@ -28,8 +31,8 @@ mod role {
             check(&load_with_file(broker, json_file)?.get()).map_err(start_error)
         },
         start: |broker, json_file, local| {
-            let running = start_in(&host(Some(local)), &load_with_file(broker, json_file)?)
-                .map_err(start_error)?;
+            let running =
+                start_beside(local, &load_with_file(broker, json_file)?).map_err(start_error)?;
             ready::announce(format_args!(
                 "The proxy listens on {}",
                 running.local_addr()
@@ -40,7 +43,7 @@ mod role {
 
     pub(crate) fn host(local: Option<&LocalBrokers>) -> Host {
         Host {
-            release_free_memory: Some(minimq_store::internal::release_free_memory),
+            release_free_memory: Some(minimq_store::heap::release_free_memory),
             local_brokers: local.map(LocalBrokers::dialer),
         }
     }
@@ -125,12 +128,12 @@ mod role {
         }
         let load =
             |sources: &Sources| ProxyConfig::load(sources).map_err(|error| error.to_string());
-        let started = match start_in(&host(Some(local)), &load(&sources)?) {
+        let started = match start_beside(local, &load(&sources)?) {
             Err(StartError::Io(error))
                 if fall_back_to_free_port && error.kind() == ErrorKind::AddrInUse =>
             {
                 sources.set_key("grpcServerPort", "0");
-                start_in(&host(Some(local)), &load(&sources)?)
+                start_beside(local, &load(&sources)?)
             }
             started => started,
         };
@@ -140,8 +143,7 @@ mod role {
 
 #[cfg(not(feature = "proxy"))]
 mod role {
-    use minimq_broker::internal::LocalBrokers;
-    use minimq_broker::{BrokerConfig, StartProxy};
+    use minimq_broker::{BrokerConfig, LocalBrokers, StartProxy};
 
     pub(crate) const INSIDE_BROKER: Option<StartProxy> = None;
 
@@ -159,12 +161,12 @@ mod role {
         pub(crate) async fn stop(self) {}
 
         pub(crate) async fn drain_and_stop(self) {}
-    }
 
-    pub(crate) fn dismiss_clients(
-        _: &Running,
-        _: Option<minimq_protocol::internal::health::DismissalCause>,
-    ) {
+        pub(crate) fn dismiss_clients(
+            &self,
+            _: Option<minimq_protocol::report::health::DismissalCause>,
+        ) {
+        }
     }
 
     pub(crate) fn start(_: &BrokerConfig, _: &LocalBrokers, _: bool) -> Result<Running, String> {

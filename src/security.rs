@@ -7,14 +7,12 @@
 //! A name server with access control registers only brokers that sign their requests as an administrator. If the
 //! brokers lack such credentials, the name servers must run without access control.
 
-use minimq_broker::BrokerConfig;
-use minimq_broker::internal::{own_account, users_folder};
+use minimq_broker::{BrokerConfig, own_account, users_folder};
 use minimq_client::{ClientTls, Credentials};
-use minimq_common::acl::internal::{USERS_FILE, UserSettings};
-use minimq_common::acl::{AccessControl, AclSettings};
+use minimq_common::acl::{AccessControl, AclSettings, USERS_FILE, UserSettings};
 use minimq_common::clock::Clock;
 use minimq_common::config::{Config, Origin, Section};
-use minimq_protocol::acl_signature::SigningKey;
+use minimq_protocol::wire::signature::SigningKey;
 
 use crate::key_values::{Settings, setting};
 

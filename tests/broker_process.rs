@@ -9,14 +9,15 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::frame::{self, Check, MAX_FRAME_LEN};
 use minimq_protocol::header::{
     PullMessageRequest, PullMessageResponse, SendMessageRequest, SendMessageRequestV2,
     SendMessageResponse,
 };
-use minimq_protocol::message::split_records;
-use minimq_protocol::{Command, sys_flag};
+use minimq_protocol::message::{split_records, sys_flag};
+use minimq_protocol::wire::frame;
+use minimq_protocol::wire::frame::{Check, MAX_FRAME_LEN};
 use minimq_testkit::{Keys, Program};
 
 const QUEUES: i32 = 3;

@@ -5,18 +5,17 @@ use std::process::{Command as Process, Stdio};
 use std::time::Duration;
 
 use minimq::Data;
+use minimq_protocol::Command;
 use minimq_protocol::body::TopicRouteData;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     GetRouteInfoRequest, PullMessageRequest, PullMessageResponse, SendMessageRequest,
     SendMessageRequestV2,
 };
-use minimq_protocol::message::split_records;
-use minimq_protocol::{Command, sys_flag};
+use minimq_protocol::message::{split_records, sys_flag};
 use minimq_remoting::{Client, ClientConfig};
-use minimq_testkit::ports;
 use minimq_testkit::wait::Within;
-use minimq_testkit::{Program, Signal};
+use minimq_testkit::{Program, Signal, ports};
 
 const SECOND: Duration = Duration::from_secs(1);
 const WAIT: Within = Within::seconds(30);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use minimq::{Cluster, ClusterError, Role, RoleError};
 use minimq_client::{Client, Filter, Message, PullConsumer, StartFrom};
-use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::message::id::OffsetId;
 use minimq_testkit::wait::Within;
 use tokio::net::TcpStream;
 

@@ -5,12 +5,12 @@ use std::ops::Range;
 use std::path::Path;
 use std::process::{Command as Process, Output};
 
+use minimq_protocol::Command;
 use minimq_protocol::body::ArchiveCheck;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::SendMessageRequest;
-use minimq_protocol::message::{SEAL_LEN, Verdict, VerifyBody, body_at, check};
+use minimq_protocol::message::{SEAL_LEN, Verdict, VerifyBody, body_at, check, crc};
 use minimq_protocol::name::JOURNAL_TOPIC;
-use minimq_protocol::{Command, crc};
 use minimq_testkit::Program;
 use minimq_testkit::wait::until;
 

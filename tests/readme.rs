@@ -7,8 +7,7 @@ use std::process::Command as Process;
 use std::time::Duration;
 
 use minimq_client::{Client, Delivery, Filter, Message, TransactionState};
-use minimq_common::acl::Permission;
-use minimq_common::acl::internal::{PlainRequirement, REQUIRED_RIGHTS, Requirement, Right};
+use minimq_common::acl::{Permission, PlainRequirement, REQUIRED_RIGHTS, Requirement, Right};
 use minimq_testkit::wait::Within;
 use minimq_testkit::{alone, ports};
 

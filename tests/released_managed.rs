@@ -4,18 +4,18 @@ use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
-use minimq_broker::internal::restore_archive;
+use minimq_broker::restore_archive;
 use minimq_common::clock::Clock;
-use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::body::{ArchiveCheck, ArchiveOrphans, ArchiveStatus, QuotaList};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     PullMessageRequest, PullMessageResponse, QueryMessageRequest, SendMessageRequest,
     SendMessageResponse,
 };
-use minimq_protocol::message::split_records;
+use minimq_protocol::message::batch::BatchRecord;
+use minimq_protocol::message::{split_records, sys_flag};
 use minimq_protocol::name::JOURNAL_TOPIC;
-use minimq_protocol::{Command, MessageView, sys_flag};
+use minimq_protocol::{Command, MessageView};
 use minimq_remoting::{Credentials, RequestSigner};
 use minimq_test_servers::LocalBroker;
 use minimq_testkit::Keys;

@@ -7,9 +7,9 @@ use std::time::Instant;
 
 use anyhow::{Context, ensure};
 use minimq_protocol::body::{BrokerReplicasInfo, TopicConfig};
+use minimq_protocol::catalog::map::{Status, StatusQuery};
+use minimq_protocol::catalog::sets::{CatalogMembership, MembershipReport};
 use minimq_protocol::code::request;
-use minimq_protocol::internal::catalog::map::{Status, StatusQuery};
-use minimq_protocol::internal::catalog::sets::{CatalogMembership, MembershipReport};
 use minimq_protocol::{Command, SerializeType};
 use minimq_remoting::address::reserve;
 

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use minimq_protocol::code::response;
-use minimq_protocol::frame;
 use minimq_protocol::header::PullMessageResponse;
 use minimq_protocol::message::split_records;
+use minimq_protocol::wire::frame;
 
 use crate::endpoint::Endpoint;
 use crate::frames::{FIRST_OPAQUE, RequestFactory};

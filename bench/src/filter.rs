@@ -13,16 +13,16 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use bytes::Bytes;
 use hdrhistogram::Histogram;
-use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::crc::body_crc;
-use minimq_protocol::frame;
 use minimq_protocol::header::{
     FilterVersionRequest, PullMessageRequest, PullMessageResponse,
     RegisterMessageFilterClassRequest, SendMessageRequest, SendMessageRequestV2,
 };
-use minimq_protocol::sys_flag::pull as pull_flag;
+use minimq_protocol::message::batch::BatchRecord;
+use minimq_protocol::message::crc::body_crc;
+use minimq_protocol::message::sys_flag::pull as pull_flag;
+use minimq_protocol::wire::frame;
 use minimq_protocol::{Command, SerializeType};
 
 use crate::frames::{RequestFactory, count_records};

@@ -3,14 +3,14 @@
 
 use anyhow::{Context, bail};
 use memchr::memmem;
-use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
     CreateTopicRequest, PullMessageRequest, PullMessageResponse, SendMessageRequest,
     SendMessageRequestV2, SendMessageResponse,
 };
 use minimq_protocol::message::RecordFields;
-use minimq_protocol::sys_flag::pull as pull_flag;
+use minimq_protocol::message::batch::BatchRecord;
+use minimq_protocol::message::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, RequestId, SerializeType};
 
 use crate::options::CommonOptions;
@@ -340,10 +340,11 @@ pub fn count_records(mut body: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use bytes::Bytes;
-    use minimq_protocol::frame;
     use minimq_protocol::message::split_records;
+    use minimq_protocol::wire::frame;
+
+    use super::*;
 
     const BOTH: [SerializeType; 2] = [SerializeType::Json, SerializeType::Rocketmq];
 
@@ -380,7 +381,7 @@ mod tests {
     fn a_batch_holds_its_messages() {
         let send = requests(SerializeType::Json).send("T", 0, 5).unwrap();
         assert_eq!(send.code, request::SEND_BATCH_MESSAGE);
-        let records = minimq_protocol::batch::records(&send.body);
+        let records = minimq_protocol::message::batch::records(&send.body);
         assert_eq!(
             records
                 .filter(|r| r.as_ref().unwrap().body.len() == 100)

@@ -25,29 +25,18 @@
 #![forbid(unsafe_code)]
 
 mod access;
-#[doc(hidden)]
 pub mod archive;
 mod bodies;
-#[doc(hidden)]
 pub mod builds;
-#[doc(hidden)]
 pub mod catalog;
-#[doc(hidden)]
 pub mod cold;
-#[doc(hidden)]
 pub mod costs;
-#[doc(hidden)]
 pub mod dedup;
-#[doc(hidden)]
 pub mod e2e;
-#[doc(hidden)]
 pub mod echo;
 mod endpoint;
-#[doc(hidden)]
 pub mod features;
-#[doc(hidden)]
 pub mod filter;
-#[doc(hidden)]
 pub mod frames;
 mod grpc;
 mod interfaces;
@@ -55,34 +44,24 @@ mod jetstream;
 mod jetstream_set;
 #[cfg(test)]
 mod layers;
-#[doc(hidden)]
 pub mod measure;
-#[doc(hidden)]
 pub mod nodes;
 mod noise;
-#[doc(hidden)]
 pub mod numbered;
-#[doc(hidden)]
 pub mod options;
 pub mod ordered;
 mod output;
-#[doc(hidden)]
 pub mod peer;
 mod proxy;
-#[doc(hidden)]
 pub mod pull;
-#[doc(hidden)]
 pub mod quotas;
 mod ratios;
 mod receive;
 pub mod replication;
-#[doc(hidden)]
 pub mod send;
-#[doc(hidden)]
 pub mod suite;
 #[cfg(test)]
 mod tests;
 mod topic;
 
-#[doc(hidden)]
 pub use output::{ReaderGone, print_line};

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
-use minimq_protocol::frame::{self, Check, MAX_FRAME_LEN};
-use minimq_protocol::{Command, code::response};
+use minimq_protocol::Command;
+use minimq_protocol::code::response;
+use minimq_protocol::wire::frame;
+use minimq_protocol::wire::frame::{Check, MAX_FRAME_LEN};
 use rustix::event::epoll;
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,

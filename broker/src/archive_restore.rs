@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use minimq_archive::Storage;
 use minimq_common::config::Config;
-use minimq_protocol::delay_level::DelayLevels;
-use minimq_store::{Store, StoreConfig, StoreRole, internal};
+use minimq_protocol::message::delay_level::DelayLevels;
+use minimq_store::padding::begin_log_above;
+use minimq_store::{Store, StoreConfig, StoreRole};
 use tokio::runtime::Handle;
 
 use crate::archiver::{Inventory, open_storage};
@@ -99,7 +100,7 @@ fn begin_empty_log(
     )?;
     // An empty log has a negative minimum offset.
     if store.log().min_offset().get() < 0 {
-        internal::begin_log_above(&store, archive_end, environment.clock.now_ms())?;
+        begin_log_above(&store, archive_end, environment.clock.now_ms())?;
     }
     Ok(store.close()?)
 }

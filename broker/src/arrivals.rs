@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
+use minimq_protocol::message::properties::Properties;
 use minimq_protocol::name;
-use minimq_protocol::properties::Properties;
 use minimq_store::{DispatchListener, Dispatched};
 use tokio::runtime::Handle;
 

@@ -7,9 +7,8 @@ use minimq_archive::Storage;
 use minimq_common::acl::AccessControl;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
-use minimq_protocol::delay_level::DelayLevels;
-use minimq_remoting::Client;
-use minimq_remoting::internal::CatalogClient;
+use minimq_protocol::message::delay_level::DelayLevels;
+use minimq_remoting::{CatalogClient, Client};
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -189,7 +188,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
         tables,
         stopping.clone(),
     ));
-    minimq_store::internal::attach_archive(&store, archive_reads.clone());
+    store.attach_archive(archive_reads.clone());
     let metadata = service!(Metadata {
         uses [config, identity, clock, log, topics, groups, stats, registration],
         starts_empty [lacks_system_items, group_deleted_ms, inherited_end],
@@ -283,7 +282,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
 
     service!(Broker {
         uses [topics, groups, offsets, locks, delay, deployed, pending_requests, config, clock,
-            store, forwarding, clients, held, old_reads, delay_levels, asker, stats, access,
+            store, forwarding, clients, held, old_reads, delay_levels, stats, access,
             filter_servers, slaves, master, role, registration, account, client, settings_changed,
             stopping, start_again, tasks, log, metadata, waiting, transactions, sends, quotas,
             locking, positions, retention, archiver, archive_reads, retries, filters, pulls,

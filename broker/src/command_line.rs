@@ -17,7 +17,7 @@ use minimq_store::RecoveryProgress;
 use tokio::time::Instant;
 
 use crate::archive_restore::restore_archive;
-use crate::base::Environment;
+use crate::base::{Environment, name_servers_of};
 use crate::config::{BrokerConfig, BrokerSources, Program, StoreAccess, help};
 use crate::ha::Role;
 use crate::local_brokers::LocalBrokers;
@@ -70,7 +70,6 @@ struct Arguments {
 }
 
 /// A proxy inside the broker's process: its metrics and health, and a future that stops it.
-#[doc(hidden)]
 pub type InnerProxy = (Arc<dyn Monitored>, Pin<Box<dyn Future<Output = ()> + Send>>);
 
 /// `Check` and `Start` take the broker's configuration and the path of the proxy's JSON file (`--proxyConfigPath`).
@@ -78,7 +77,6 @@ type Check = fn(&Config<BrokerConfig>, Option<&Path>) -> Result<(), String>;
 type Start = fn(&Config<BrokerConfig>, Option<&Path>, &LocalBrokers) -> Result<InnerProxy, String>;
 
 /// How to start a proxy. The program passes it in, so that this crate does not depend on gRPC.
-#[doc(hidden)]
 #[derive(Clone, Copy)]
 pub struct StartProxy {
     /// Returns the broker's configuration file, if the proxy's JSON file names one.
@@ -100,7 +98,6 @@ pub fn run_with(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 }
 
 /// Like [`run_with`], in a program that has a proxy.
-#[doc(hidden)]
 pub fn run_with_proxy(
     arguments: impl IntoIterator<Item = OsString>,
     proxy: Option<StartProxy>,
@@ -336,13 +333,17 @@ async fn serve(
     local: &LocalBrokers,
     (shutdown, proxy): (&Shutdown, &Option<Arc<dyn Monitored>>),
 ) -> Result<u16, String> {
-    let running = Broker::start_at(config, previous_port, log_progress())
+    let environment = Environment {
+        preferred_port: previous_port,
+        ..Environment::default()
+    };
+    let running = Broker::start_in(config, environment, log_progress())
         .await
         .map_err(|error| error.to_string())?;
     local.add(&running);
     let broker = &running.broker;
     broker.proxy.get_or_init(|| proxy.clone());
-    let name_servers = broker.name_servers();
+    let name_servers = name_servers_of(&broker.config.get());
     let name_server_text = match name_servers.as_slice() {
         [] => String::new(),
         servers => format!(" and name server is {}", servers.join(";")),

@@ -9,12 +9,13 @@
 use std::sync::atomic::Ordering;
 
 use minimq_common::monitoring::tls_warning;
-use minimq_protocol::internal::health::Impact::{self, Degraded, NotReady, Warning};
-use minimq_protocol::internal::health::{
-    DEPLOYMENT, Problem, ProblemKind as Kind, ProblemList, SYNC_MICROS,
-};
 use minimq_protocol::perm;
-use minimq_store::internal::{deleted_log_file, disk_warning, log_losses, sync_monitor};
+use minimq_protocol::report::health::Impact::{Degraded, NotReady, Warning};
+use minimq_protocol::report::health::{
+    DEPLOYMENT, Impact, Problem, ProblemKind as Kind, ProblemList, SYNC_MICROS,
+};
+use minimq_store::patch::log_losses;
+use minimq_store::repair::check::deleted_log_file;
 use minimq_store::{AppendError, Shut};
 
 use crate::base::name_servers_of;
@@ -73,7 +74,7 @@ impl Broker {
         if let Some(deployment) = self.role.deployment() {
             fields.push((DEPLOYMENT, deployment.to_field()));
         }
-        if let Some(time) = sync_monitor(&self.store).latest_time() {
+        if let Some(time) = self.store.sync_monitor().latest_time() {
             fields.push((SYNC_MICROS, time.as_micros().to_string()));
         }
         fields
@@ -153,7 +154,7 @@ impl Broker {
         for warning in self.filters.mismatch_warnings() {
             problems.add(Warning, Kind::Filters, Some(warning));
         }
-        problems.add(Warning, Kind::Disk, disk_warning(&self.store));
+        problems.add(Warning, Kind::Disk, self.store.disk_warning());
         problems.add(Warning, Kind::Store, self.scrub.warning(&self.store));
         problems.add(Warning, Kind::Replication, self.role.warning(&self.config));
         let tls = self.config.get().client_tls();
@@ -192,7 +193,7 @@ impl Broker {
                 None => refused(NotReady, &error),
             };
         }
-        if let Some(why) = minimq_store::internal::no_space_reason(&self.store) {
+        if let Some(why) = self.store.no_space_reason() {
             return refused(NotReady, &why);
         }
         let permission = config.broker.broker_permission;

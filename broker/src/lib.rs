@@ -16,7 +16,7 @@
 //!    connections).
 //!
 //! On top, `command_line` is the program `mqbroker`, with its one-off actions `start_check` and `archive_restore`.
-//! `compat` keeps the API of earlier releases, and `internal` serves mini-MQ's other crates.
+//! `hosted` serves the programs that run a broker beside other roles.
 //!
 //! # Terms
 //!
@@ -153,15 +153,12 @@ mod base;
 mod catalog;
 mod clients;
 mod command_line;
-mod compat;
-#[doc(hidden)]
 pub mod config;
 mod consume;
 mod dedup;
 mod ha;
 mod health;
-#[doc(hidden)]
-pub mod internal;
+mod hosted;
 mod lag;
 mod listeners;
 mod local_brokers;
@@ -187,14 +184,16 @@ mod tasks;
 mod transaction;
 mod waiting;
 
-pub use base::StartError;
-#[doc(hidden)]
-pub use base::{Environment, Timings};
-#[doc(hidden)]
-pub use command_line::{InnerProxy, StartProxy, run_with_proxy};
-pub use command_line::{run, run_with};
-#[doc(hidden)]
-pub use compat::{access, broker, client_registry, filter, request, stats, topic};
-pub use config::BrokerConfig;
+pub use archive_restore::restore_archive;
+pub use base::{Environment, StartError, Timings};
+pub use command_line::{InnerProxy, StartProxy, run, run_with, run_with_proxy};
+pub use config::sources::{BrokerSources, Program, StoreAccess};
+pub use config::{BrokerConfig, USERS_REVISION_FILE, own_account, users_folder};
+pub use hosted::Membership;
+pub use local_brokers::LocalBrokers;
+pub use opening::repair_journal;
+pub use requests::access::allowed_send;
+pub use selector::bloom;
 pub use services::Broker;
 pub use start::Running;
+pub use statistics::Period;

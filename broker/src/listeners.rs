@@ -8,8 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_common::memory;
-use minimq_remoting::internal::{is_loopback_alias, own_ip_towards};
-use minimq_remoting::{Latencies, Limits, Server, ServerConfig, ServerHandle, address};
+use minimq_remoting::{
+    Latencies, Limits, Server, ServerConfig, ServerHandle, address, is_loopback_alias,
+    own_ip_towards,
+};
 
 use crate::base::{Identity, StartError, bracketed, name_servers_of};
 use crate::config::BrokerConfig;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use minimq_common::config::Config;
 use minimq_remoting::address::reserve;
-use minimq_remoting::internal::{Dialer, LocalServer, PipeListener};
+use minimq_remoting::{Dialer, LocalServer, PipeListener};
 
 use crate::base::{Identity, Mutex};
 use crate::config::BrokerConfig;

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use minimq_common::acl::AccessControl;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
-use minimq_protocol::delay_level::DelayLevels;
+use minimq_protocol::message::delay_level::DelayLevels;
 use minimq_remoting::{Client, Credentials};
 use minimq_store::Store;
 use tokio::sync::{Notify, Semaphore};
@@ -39,26 +39,21 @@ use crate::state::{
     DelayQueue, DeployedFilterTable, GroupTable, OffsetTable, QueueLocks, TopicTable,
 };
 use crate::statistics::Stats;
-use crate::transaction::{Asker, Transactions};
+use crate::transaction::Transactions;
 use crate::waiting::Waiting;
 
 /// A running broker's state.
 pub struct Broker {
     /// The configuration, readable without a lock.
-    #[doc(hidden)]
     pub config: Arc<Config<BrokerConfig>>,
     /// Names and addresses of this broker.
-    #[doc(hidden)]
     pub identity: Identity,
     /// Wall clock.
-    #[doc(hidden)]
     pub clock: Clock,
     pub(crate) timings: Timings,
     /// When the broker started, ms since 1970.
-    #[doc(hidden)]
-    pub started_ms: i64,
+    pub(crate) started_ms: i64,
     /// The message store.
-    #[doc(hidden)]
     pub store: Arc<Store>,
     /// Whether this broker has been able to store messages at any time since it started.
     pub(crate) has_worked: AtomicBool,
@@ -67,87 +62,61 @@ pub struct Broker {
     /// Tracks how long a former master forwards requests to its successor.
     pub(crate) forwarding: Arc<Forwarding>,
     /// Topics.
-    #[doc(hidden)]
     pub topics: Arc<TopicTable>,
     /// Consumer groups.
-    #[doc(hidden)]
     pub groups: Arc<GroupTable>,
     /// How far groups have consumed.
-    #[doc(hidden)]
     pub offsets: Arc<OffsetTable>,
     /// The connected clients.
-    #[doc(hidden)]
     pub clients: Arc<ClientRegistry>,
     /// Groups whose members must be notified of changes.
-    #[doc(hidden)]
-    pub notices: Arc<Notices>,
+    pub(crate) notices: Arc<Notices>,
     /// The waiting long polls.
-    #[doc(hidden)]
     pub held: Arc<HeldPulls>,
     /// Throttles pulls of old messages.
-    #[doc(hidden)]
     pub old_reads: Arc<OldReads>,
     /// Locks on queues.
-    #[doc(hidden)]
     pub locks: Arc<QueueLocks>,
     /// How far each delay level's queue has been delivered.
-    #[doc(hidden)]
     pub delay: Arc<DelayQueue>,
     /// Delay levels.
-    #[doc(hidden)]
-    pub delay_levels: DelayLevels,
+    pub(crate) delay_levels: DelayLevels,
     /// SQL filters registered by heartbeats.
-    #[doc(hidden)]
     pub registered_filters: Arc<RegisteredFilters>,
     pub(crate) deployed: Arc<DeployedFilterTable>,
-    /// Chooses which producer gets the check of a transaction.
-    #[doc(hidden)]
-    pub asker: Arc<Asker>,
     /// Statistics of messages.
-    #[doc(hidden)]
     pub stats: Arc<Stats>,
     /// Access control; `None` when it is off.
-    #[doc(hidden)]
     pub access: Option<Arc<AccessControl>>,
     /// The filter servers of this broker.
-    #[doc(hidden)]
     pub filter_servers: Arc<FilterServerRegistry>,
     /// The slaves that copy this broker.
-    #[doc(hidden)]
     pub slaves: Arc<Slaves>,
     /// The master that this broker replicates, if it is a slave.
-    #[doc(hidden)]
     pub master: Arc<Master>,
     pub(crate) role: Arc<Role>,
     /// Tracks which topic changes the name servers know. `registrar` makes the calls to them.
-    #[doc(hidden)]
     pub registration: Arc<Registration>,
     /// The credentials with which this broker signs its requests to other servers.
-    #[doc(hidden)]
-    pub account: Option<Credentials>,
+    pub(crate) account: Option<Credentials>,
     /// Calls to name servers and to a slave's master.
-    #[doc(hidden)]
     pub client: Client,
     /// Limits the number of administration requests that run at the same time.
-    #[doc(hidden)]
-    pub admin_permits: Arc<Semaphore>,
+    pub(crate) admin_permits: Arc<Semaphore>,
     /// Limits the number of requests that wait for other processes.
     pub(crate) peer_permits: PeerPermits,
     /// Limits the memory that waiting requests hold.
     pub(crate) pending_requests: Arc<PendingRequests>,
     /// Notified when settings have changed, so that periodic tasks pick up their new intervals.
-    #[doc(hidden)]
-    pub settings_changed: Arc<Notify>,
+    pub(crate) settings_changed: Arc<Notify>,
     /// Cancelled when the broker starts to stop.
-    #[doc(hidden)]
     pub stopping: CancellationToken,
     /// Cancelled when the broker must be restarted, for example because a slave's log has to be truncated, or because a
     /// role change has failed.
-    #[doc(hidden)]
     pub start_again: CancellationToken,
     /// Health problems of the `minimq node` process that hosts this broker, if any.
     pub(crate) node_problems: std::sync::OnceLock<
-        tokio::sync::watch::Receiver<minimq_protocol::internal::health::ProblemList>,
+        tokio::sync::watch::Receiver<minimq_protocol::report::health::ProblemList>,
     >,
     /// The proxy in this process, if there is one. Its metrics are served with the broker's.
     pub(crate) proxy: std::sync::OnceLock<Option<Arc<dyn minimq_common::monitoring::Monitored>>>,
@@ -173,6 +142,5 @@ pub struct Broker {
     pub(crate) registrar: Arc<Registrar>,
     pub(crate) catalog: Arc<Catalog>,
     /// Background tasks.
-    #[doc(hidden)]
-    pub tasks: TaskTracker,
+    pub(crate) tasks: TaskTracker,
 }

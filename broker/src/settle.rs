@@ -20,7 +20,6 @@ impl Broker {
     ///
     /// It does not wait for slaves, flushes or transaction checks. If consume queue entries cannot be written to disk,
     /// it keeps waiting until they can.
-    #[doc(hidden)]
     pub async fn settle(self: &Arc<Self>) {
         let work = async {
             self.wait_for_dispatch_and_index().await;
@@ -59,5 +58,12 @@ impl Broker {
         });
         // The join fails only if the runtime shuts down.
         let _ = waiting.await;
+    }
+
+    /// Whether the journal needs no periodic maintenance. Also advances the offset up to which retention may delete the
+    /// commit log.
+    pub fn is_journal_idle(&self) -> bool {
+        self.waiting.advance_retention();
+        !self.has_journal_work()
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use minimq_common::config::Config;
 use minimq_common::monitoring::{Monitoring, Served};
-use minimq_protocol::delay_level::DelayLevels;
+use minimq_protocol::message::delay_level::DelayLevels;
 use minimq_remoting::tls::Acceptor;
 use minimq_remoting::{Latencies, ServerHandle};
 use minimq_store::{RecoveryProgress, StoreError};
@@ -31,7 +31,6 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const SLAVE_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a master waits for the catalog before it first registers its topics.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
-const NO_PREFERRED_PORT: u16 = 0;
 
 /// A started broker: its state and its sockets.
 pub struct Running {
@@ -62,26 +61,16 @@ impl Broker {
         config: Config<BrokerConfig>,
         progress: impl FnMut(RecoveryProgress) + Send + 'static,
     ) -> Result<Running, StartError> {
-        Self::start_at(config, NO_PREFERRED_PORT, progress).await
+        Self::start_in(config, Environment::default(), progress).await
     }
 
-    /// As [`start`](Self::start), but with `listenPort=0` the broker takes `port` if it is free, so that a restarted
-    /// broker keeps its address.
-    pub async fn start_at(
-        config: Config<BrokerConfig>,
-        port: u16,
-        progress: impl FnMut(RecoveryProgress) + Send + 'static,
-    ) -> Result<Running, StartError> {
-        Self::open_boxed(config, port, Environment::default(), Box::new(progress)).await
-    }
-
-    /// As [`start`](Self::start), with the clock, disk and timings of `environment`.
-    #[doc(hidden)]
+    /// Starts a broker with the clock, disk, timings and port of `environment`.
     pub async fn start_in(
         config: Config<BrokerConfig>,
         environment: Environment,
+        progress: impl FnMut(RecoveryProgress) + Send + 'static,
     ) -> Result<Running, StartError> {
-        Self::open_boxed(config, NO_PREFERRED_PORT, environment, Box::new(|_| ())).await
+        Self::open_boxed(config, environment, Box::new(progress)).await
     }
 
     /// Boxes the future of `open`, to save compile time. A future is compiled in the crate that polls it, together with
@@ -90,16 +79,14 @@ impl Broker {
     #[inline(never)]
     fn open_boxed(
         config: Config<BrokerConfig>,
-        port: u16,
         environment: Environment,
         progress: Box<dyn FnMut(RecoveryProgress) + Send>,
     ) -> Pin<Box<dyn Future<Output = Result<Running, StartError>> + Send>> {
-        Box::pin(Self::open(config, port, environment, progress))
+        Box::pin(Self::open(config, environment, progress))
     }
 
     async fn open(
         config: Config<BrokerConfig>,
-        port: u16,
         environment: Environment,
         mut progress: Box<dyn FnMut(RecoveryProgress) + Send>,
     ) -> Result<Running, StartError> {
@@ -125,7 +112,7 @@ impl Broker {
             progress(recovery);
         };
         let clock = environment.clock.clone();
-        let timings = environment.timings;
+        let (timings, port) = (environment.timings, environment.preferred_port);
         let node_problems = environment.node_problems.clone();
         let now_ms = clock.now_ms();
         let opened = open_store(settings.clone(), environment, progress).await?;

@@ -7,8 +7,9 @@ use std::net::{SocketAddr, TcpStream};
 
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::frame::{self, Check, MAX_FRAME_LEN};
 use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2};
+use minimq_protocol::wire::frame;
+use minimq_protocol::wire::frame::{Check, MAX_FRAME_LEN};
 use minimq_protocol::{Command, SerializeType};
 use minimq_test_servers::LocalBroker;
 use minimq_testkit::Keys;

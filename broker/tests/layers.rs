@@ -55,8 +55,7 @@ const ORDER: &[&str] = &[
     "archive_restore",
     "local_brokers",
     "command_line",
-    "compat",
-    "internal",
+    "hosted",
     "simulation",
 ];
 

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minimq_broker::filter::sql::{MAX_DEPTH, Selector};
-use minimq_protocol::properties::Properties;
+use minimq_protocol::message::properties::Properties;
+use minimq_sql::{MAX_DEPTH, Selector};
 
 /// Recorded expressions, separated by `;`, that 4.9.8 accepts and that are refused here. It ignores the text after the
 /// first whole expression: `a = 010` is `a = 0` there, `a LIKE 'x'` is `a`, which no message satisfies.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::SerializeType;
-use minimq_remoting::internal::set_opener;
 use minimq_remoting::{Client as Remoting, ClientConfig, ClientTls, Credentials};
 
 use crate::admin::Admin;
@@ -17,9 +16,8 @@ use crate::error::{Error, Result};
 use crate::producer::ProducerBuilder;
 use crate::routes::endpoint::{ENDPOINT, fetch_endpoint};
 use crate::routes::name_servers::NameServers;
-use crate::settings::Settings;
 use crate::settings::credentials::CredentialsSource;
-use crate::settings::time_limits;
+use crate::settings::{Settings, time_limits};
 use crate::system::random;
 
 /// The upper limit of `ClientBuilder::max_silence`. TCP keepalive probes are sent after half of that time, and Linux
@@ -52,15 +50,6 @@ impl Default for ClientBuilder {
             uses_local_addresses: false,
             settings: Settings::default(),
         }
-    }
-}
-
-/// A builder for a client that may be embedded in a server. The client reaches servers in its own process by their
-/// local addresses instead of their advertised ones.
-pub fn builder_inside_server() -> ClientBuilder {
-    ClientBuilder {
-        uses_local_addresses: true,
-        ..ClientBuilder::default()
     }
 }
 
@@ -247,7 +236,7 @@ impl ClientBuilder {
             name_servers: name_servers.clone(),
             uses_local_addresses: self.uses_local_addresses,
         };
-        set_opener(&remoting, dialler);
+        remoting.set_opener(dialler);
         let core = Core::new(
             self.settings,
             name_servers,
@@ -273,6 +262,15 @@ impl ClientBuilder {
             return Err(Error::invalid("max_silence", "must be at most 18 hours"));
         }
         Ok(())
+    }
+
+    /// A builder for a client that may be embedded in a server. The client reaches servers in its own process by their
+    /// local addresses instead of their advertised ones.
+    pub fn inside_server() -> Self {
+        Self {
+            uses_local_addresses: true,
+            ..Self::default()
+        }
     }
 }
 

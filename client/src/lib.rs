@@ -169,6 +169,7 @@
 // - A batch is *open* while it is being filled. Its first message waits for others for up to the *linger* time.
 
 #![forbid(unsafe_code)]
+#![warn(missing_docs)]
 
 pub mod admin;
 pub mod blocking;
@@ -178,8 +179,6 @@ mod consumer;
 mod error;
 #[cfg(doc)]
 pub mod examples;
-#[doc(hidden)]
-pub mod internal;
 mod message;
 mod observing;
 mod producer;
@@ -189,43 +188,43 @@ mod routes;
 mod settings;
 mod system;
 
-pub use consumer::rebalance;
-pub use observing::hooks;
-#[cfg(feature = "opentelemetry")]
-pub use observing::telemetry;
-pub use routes::route;
-
 pub use admin::Admin;
+pub use admin::deployed::retry_while_compiling;
+pub use admin::locate::FilterTrial;
+// Types of other crates that appear in public signatures, so that an application need not depend on those crates.
+#[doc(no_inline)]
+pub use bytes::Bytes;
 pub use client::{Client, ClientBuilder};
+pub use connection::dialling::WRONG_BROKER;
 pub use consumer::{
     ConsumerEvent, ConsumerEvents, ConsumerPart, ConsumerProblem, ConsumerState, ConsumerStatus,
     MessageStream, OrderedOutcome, Outcome, Outcomes, PullConsumer, PullConsumerBuilder,
     PushConsumer, PushConsumerBuilder, Received, Receiver, ReceiverBuilder, StartFrom, Taken,
+    rebalance,
 };
 pub use error::kind::ErrorKind;
 pub use error::unconfirmed::UnconfirmedReason;
-pub use error::{Error, Result};
+pub use error::{Error, LONE_NAME_SERVER, Result};
+#[doc(no_inline)]
+pub use futures_util::{Stream, StreamExt};
 pub use message::Message;
 pub use message::delivery::Delivery;
 pub use message::delivery_builder::DeliveryBuilder;
 pub use message::filter::Filter;
-pub use minimq_protocol::SerializeType;
 pub use minimq_protocol::body::MessageQueue;
-pub use minimq_protocol::compression::CompressionType;
+pub use minimq_protocol::message::compression::CompressionType;
 pub use minimq_protocol::refusal::RefusalKind;
-pub use minimq_remoting::{ClientTls, Credentials};
+pub use minimq_protocol::{ClientNameError, MessageView, Properties, SerializeType};
+pub use minimq_remoting::{CallError, ClientTls, CloseReason, Credentials, SendError, TlsError};
+pub use observing::hooks;
 pub use observing::stats::{ConsumerFigures, ProducerFigures};
+#[cfg(feature = "opentelemetry")]
+pub use observing::telemetry;
 pub use producer::{
-    Batching, Producer, ProducerBuilder, SendReceipt, Transaction, TransactionState, split_batch,
+    Batching, MessageCopy, Producer, ProducerBuilder, SendReceipt, Transaction, TransactionState,
+    split_batch,
 };
-
-// Types of other crates that appear in public signatures, so that an application need not depend on those crates.
-#[doc(no_inline)]
-pub use bytes::Bytes;
-#[doc(no_inline)]
-pub use futures_util::{Stream, StreamExt};
-pub use minimq_protocol::{ClientNameError, MessageView, Properties};
-pub use minimq_remoting::{CallError, CloseReason, SendError, TlsError};
+pub use routes::route;
 #[doc(no_inline)]
 pub use tracing::Span;
 

@@ -7,11 +7,10 @@ use futures_util::future::join_all;
 use minimq_client::hooks::{SendHook, Sending};
 use minimq_client::{Batching, Client, Error, Message, Producer, SendReceipt};
 use minimq_protocol::Command;
-use minimq_protocol::batch::records;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::header::SendMessageResponse;
-use minimq_protocol::internal::LARGE_BATCH_FIELD;
-use minimq_protocol::properties::Properties;
+use minimq_protocol::header::{LARGE_BATCH_FIELD, SendMessageResponse};
+use minimq_protocol::message::batch::records;
+use minimq_protocol::message::properties::Properties;
 
 use crate::support::fake::{Fake, Reply};
 use crate::support::{Cluster, WAIT, timing_out};

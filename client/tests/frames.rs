@@ -11,7 +11,7 @@ use minimq_client::{
 };
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
-use minimq_protocol::properties::Properties;
+use minimq_protocol::message::properties::Properties;
 
 use crate::support::WAIT;
 use crate::support::applications::reading;
@@ -23,7 +23,7 @@ fn golden(name: &str) -> (Bytes, Command) {
         .join("../tests/golden/frames")
         .join(format!("{name}.bin"));
     let bytes = Bytes::from(std::fs::read(&path).unwrap_or_else(|e| panic!("{path:?}: {e}")));
-    let command = minimq_protocol::frame::parse(bytes.clone()).unwrap();
+    let command = minimq_protocol::wire::frame::parse(bytes.clone()).unwrap();
     (bytes, command)
 }
 

@@ -1,9 +1,10 @@
 //! What tools show of a client.
 
 use minimq_client::SerializeType;
+use minimq_protocol::Command;
 use minimq_protocol::body::{ClientVersions, HeartbeatData, ProducerData};
 use minimq_protocol::code::{request, response};
-use minimq_protocol::{Command, version};
+use minimq_protocol::wire::version;
 use minimq_remoting::ClientConfig;
 
 use crate::support::applications::{producer, reading};

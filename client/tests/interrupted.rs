@@ -3,7 +3,8 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -12,9 +13,9 @@ use minimq_protocol::Command;
 use minimq_protocol::body::{
     BrokerData, ClusterInfo, DeployedFilters, SubscriptionGroupConfig, TopicConfig,
 };
+use minimq_protocol::code::traits::Trait;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::request_traits::Trait;
-use minimq_protocol::timer::RecallHandle;
+use minimq_protocol::message::timer::RecallHandle;
 
 use crate::support::fake::{Fake, LastRequest, Reply};
 use crate::support::proxy::Fault;

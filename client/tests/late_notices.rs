@@ -4,7 +4,7 @@ use minimq_client::{CloseReason, PullConsumer};
 use minimq_protocol::Command;
 use minimq_protocol::body::ResetOffsetBody;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::SEEK_TIME_FIELD;
+use minimq_protocol::header::SEEK_TIME_FIELD;
 
 use crate::support::WAIT;
 use crate::support::fake::{Fake, Reply};

@@ -10,7 +10,7 @@ use minimq_client::{
 };
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::properties::Properties;
+use minimq_protocol::message::properties::Properties;
 
 use crate::support::fake::{Fake, Reply};
 use crate::support::{WAIT, timing_out};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::StreamExt;
 use minimq_client::telemetry::{TraceContext, span_of};
 use minimq_client::{Delivery, Message, Outcome, StartFrom};
-use minimq_protocol::properties::name::SHARDING_KEY;
+use minimq_protocol::message::properties::name::SHARDING_KEY;
 use minimq_testkit::{alone, wait};
 use opentelemetry::Value;
 use opentelemetry::trace::{Status, TracerProvider};

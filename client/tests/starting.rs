@@ -7,8 +7,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use minimq_client::{ConsumerState, StartFrom};
 use minimq_protocol::code::{request, response};
-use minimq_protocol::header::{BEGIN_ONLY, POLLING_TIMEOUT};
-use minimq_protocol::internal::{FROM_BEGINNING_FIELD, QUEUE_ENDS_FIELD};
+use minimq_protocol::header::{
+    BEGIN_ONLY, FROM_BEGINNING_FIELD, POLLING_TIMEOUT, QUEUE_ENDS_FIELD,
+};
 use minimq_protocol::refusal;
 
 use crate::support::applications::writing;

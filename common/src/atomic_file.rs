@@ -322,11 +322,21 @@ fn lock_of(path: &Path) -> &'static Mutex<()> {
     &LOCKS[index]
 }
 
+/// Whether the error means that the disk is full or a disk quota is used up.
+pub fn lacks_space(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}
+
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::os::unix::fs::symlink;
+
     use tempfile::{TempDir, tempdir};
+
+    use super::*;
 
     fn folder_and_path() -> (TempDir, PathBuf) {
         let folder = tempdir().unwrap();

@@ -24,7 +24,6 @@ pub struct ManualTime {
 }
 
 /// The wall clock and a monotonic clock at one moment. The difference between them changes when the wall clock jumps.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ClockReading {
     pub wall_ms: i64,
@@ -49,7 +48,6 @@ impl Clock {
 
     /// Reads the wall clock and the monotonic clock. For a manual clock, `ManualTime::set_ms` and `ManualTime::advance`
     /// move both, and [`ManualTime::step_ms`] moves only the wall clock.
-    #[doc(hidden)]
     #[must_use]
     pub fn read(&self) -> ClockReading {
         match &self.0 {
@@ -73,7 +71,6 @@ impl Clock {
 
     /// The shared millisecond counter of a manual clock, so that the store's clock can follow it. `None` for the system
     /// clock.
-    #[doc(hidden)]
     #[must_use]
     pub fn manual_ms(&self) -> Option<Arc<AtomicI64>> {
         match &self.0 {
@@ -104,7 +101,6 @@ impl ManualTime {
     }
 
     /// Makes the wall clock jump while the monotonic clock stands still, as a faulty time server would.
-    #[doc(hidden)]
     pub fn step_ms(&self, by_ms: i64) {
         let mut stepped_ms = self
             .stepped_ms

@@ -5,12 +5,11 @@ use std::ffi::OsString;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use crate::acl::internal::Network;
+use crate::acl::Network;
 use crate::config::{ByteSize, Reading, Value};
 
 /// The line that RocketMQ's proxy prints once it has started. This proxy prints it too, because start scripts and test
 /// containers wait for it.
-#[doc(hidden)]
 pub const PROXY_STARTED: &str = "rocketmq-proxy startup successfully";
 
 crate::config! {
@@ -64,7 +63,7 @@ impl Value for Networks {
     const EXPECTED: &'static str = "addresses or CIDR blocks, as in 10.0.0.7,10.1.0.0/16";
 
     fn parse(text: &str, _: Reading) -> Result<Self, String> {
-        let items = minimq_protocol::internal::address_list(text);
+        let items = minimq_protocol::text::address_list(text);
         let networks: Result<_, _> = items.map(Network::parse).collect();
         networks.map(Self).map_err(|_| Self::EXPECTED.to_owned())
     }

@@ -10,7 +10,6 @@ use minimq_remoting::{ClientAuth, ServerTls, Stream, TlsError, TlsMode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-pub use crate::compat::Entrance;
 use crate::unidentified::{EvictionToken, UnidentifiedConnections};
 
 /// The maximum size of a request's head, in bytes.

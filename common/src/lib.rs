@@ -22,61 +22,36 @@
 
 #![forbid(unsafe_code)]
 
-mod access_address;
-#[doc(hidden)]
+pub mod access_address;
 pub mod acl;
-#[doc(hidden)]
 pub mod atomic_file;
-mod byte_count;
-#[doc(hidden)]
+pub mod byte_count;
 pub mod clock;
-mod compat;
 pub mod config;
-mod escape;
-#[doc(hidden)]
+pub mod escape;
 pub mod grpc;
 #[cfg(feature = "http")]
-#[doc(hidden)]
 pub mod http;
-#[doc(hidden)]
-pub mod internal;
-#[doc(hidden)]
 pub mod limits;
-#[doc(hidden)]
 pub mod listen;
-#[doc(hidden)]
 pub mod logging;
-#[doc(hidden)]
 pub mod memory;
 #[cfg(feature = "monitoring")]
-#[doc(hidden)]
 pub mod monitoring;
-#[doc(hidden)]
 pub mod names;
-mod private_folder;
-#[doc(hidden)]
+pub mod private_folder;
 pub mod program;
-#[doc(hidden)]
 pub mod properties_file;
-#[doc(hidden)]
 pub mod ready;
-#[doc(hidden)]
 pub mod shutdown;
-#[doc(hidden)]
 pub mod similar;
-#[doc(hidden)]
 pub mod system;
-#[doc(hidden)]
 pub mod temporary;
-mod ticks;
-#[doc(hidden)]
+pub mod ticks;
 pub mod tls;
-mod unidentified;
-#[doc(hidden)]
+pub mod unidentified;
 pub mod user_text;
 
 pub use acl::AclFileError;
 pub use atomic_file::AtomicFileError;
-#[doc(hidden)]
-pub use compat::strangers;
 pub use properties_file::PropertiesError;

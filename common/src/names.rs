@@ -1,7 +1,7 @@
 //! Parses name-server address lists (`host:port;host:port`). A list can also come from the environment variable
 //! `NAMESRV_ADDR`, or from RocketMQ's "address server", an HTTP endpoint that returns the list.
 
-use minimq_protocol::internal::address_list;
+use minimq_protocol::text::address_list;
 
 /// Environment variable that lists the name servers.
 pub const NAMESRV_ADDR: &str = "NAMESRV_ADDR";

@@ -104,11 +104,7 @@ pub fn read_without_waiting(file: &File, buffer: &mut [u8], offset: u64) -> io::
 
 /// Reads from the disk, bypassing the page cache. Returns fewer bytes only at the end of the file. Returns `None` if
 /// the system or file system cannot bypass the cache. macOS cannot: its `F_NOCACHE` still serves cached pages.
-pub(crate) fn read_uncached(
-    file: &File,
-    buffer: &mut [u8],
-    offset: u64,
-) -> io::Result<Option<usize>> {
+pub fn read_uncached(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
     on_linux!({
         use rustix::fs::{Mode, OFlags, open};
         // Setting `O_DIRECT` on this descriptor would affect all its users, so reopen the file. The path in `/proc`

@@ -126,7 +126,7 @@ impl ActiveFilter {
                     group: self.key.group.clone(),
                     class_name: self.class_name.clone(),
                 };
-                module.instantiate_in(context, self.deployment.clone())?
+                module.instantiate(context, self.deployment.clone())?
             }
         };
         let instance = slot.insert(instance);

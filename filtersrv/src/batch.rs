@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use minimq_filter_engine::{Instance, InstanceError};
-use minimq_protocol::internal::sql::MismatchCounter;
+use minimq_protocol::message::properties::name::UNIQ_KEY;
 use minimq_protocol::message::{MessageView, split_records};
-use minimq_protocol::properties::name::UNIQ_KEY;
+use minimq_sql::MismatchCounter;
 use tokio::sync::Semaphore;
 
 use crate::active_filter::ActiveFilter;

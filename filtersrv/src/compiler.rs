@@ -3,12 +3,11 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
 use minimq_filter_engine::{CompileError, Engine, Filter, FilterHash};
-use minimq_protocol::internal::verdicts::MAX_CACHED_MODULES;
+use minimq_protocol::filter::verdicts::MAX_CACHED_MODULES;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

@@ -7,16 +7,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use minimq_common::acl::AclSettings;
-use minimq_common::acl::internal::{USERS_FILE, UserSettings};
+use minimq_common::acl::{AclSettings, USERS_FILE, UserSettings};
 use minimq_common::config::{ByteSize, Config, Invalid};
 use minimq_common::listen::{LOOPBACK, Listens, check_registries};
 use minimq_common::logging::LogConfig;
 use minimq_common::monitoring::MonitoringKeys;
 use minimq_common::{memory, tls};
 use minimq_filter_engine::EngineConfig;
-use minimq_protocol::internal::sql::DEFAULT_MAX_BODY;
 use minimq_remoting::{ClientTls, Limits, ServerTls};
+use minimq_sql::DEFAULT_MAX_BODY;
 
 minimq_common::config! {
     /// All keys.
@@ -203,7 +202,6 @@ pub(crate) fn check_broker(config: &Config<FiltersrvConfig>) -> Result<(), Strin
     check_registries(config, "connectWhichBroker", &[broker])
 }
 
-#[doc(hidden)]
 impl FiltersrvConfig {
     /// Validates and normalizes the loaded keys, for [`Config::load_with`](minimq_common::config::Config::load_with).
     ///
@@ -372,11 +370,10 @@ impl FiltersrvConfig {
 
 #[cfg(test)]
 mod tests {
-    use minimq_common::config::Section;
+    use minimq_common::clock::Clock;
+    use minimq_common::config::{Config, Section, Sources, faults};
 
     use super::*;
-    use minimq_common::clock::Clock;
-    use minimq_common::config::{Config, Sources, faults};
 
     fn load(sets: &[&str]) -> Result<Config<FiltersrvConfig>, String> {
         let mut sources = Sources::default();

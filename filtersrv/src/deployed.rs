@@ -10,10 +10,11 @@ use minimq_filter_engine::{Deployment, Failure, InstanceError};
 use minimq_protocol::Command;
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::filter::mismatches::MismatchReport;
+use minimq_protocol::filter::verdicts::{DRY_RUN, IGNORES_BODIES, MAX_KEPT, STILL_COMPILING};
 use minimq_protocol::header::{JudgeMessagesRequest, JudgeMessagesResponse, LoadFilterRequest};
-use minimq_protocol::internal::sql::{MismatchReport, WhereExpression};
-use minimq_protocol::internal::verdicts::{DRY_RUN, IGNORES_BODIES, MAX_KEPT, STILL_COMPILING};
 use minimq_remoting::{Answers, ServerRequests};
+use minimq_sql::WhereExpression;
 use tokio::time::{Instant, timeout_at};
 
 use crate::active_filter::{ActiveFilter, FilterKey};

@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use minimq_filter_engine::internal as engine;
 use minimq_filter_engine::{Batch, Failure, Filter, FilterHash};
-use minimq_protocol::internal::sql::{
-    MismatchCounter, MismatchReport, UnreadableBody, WhereExpression,
-};
+use minimq_protocol::filter::mismatches::MismatchReport;
 use minimq_protocol::message::MessageView;
-use minimq_protocol::sys_flag::message::is_compressed;
+use minimq_protocol::message::sys_flag::message::is_compressed;
+use minimq_sql::{MismatchCounter, UnreadableBody, WhereExpression};
 
 /// An expression that reads bodies runs inline only for messages up to this size.
 const MAX_INLINE_RECORD_BYTES: usize = 16 << 10;
@@ -57,7 +55,7 @@ impl FilterCode {
 
     pub(crate) fn reads_bodies(&self) -> bool {
         match self {
-            Self::Module(module) => engine::reads_bodies(module),
+            Self::Module(module) => module.reads_bodies(),
             Self::Expression(expression) => expression.compiled.reads_bodies(),
         }
     }

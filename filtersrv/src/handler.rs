@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::Request;
-use minimq_common::acl::internal::{AccessLevel, Denied, Rights, ViaGateway, reload_changed_users};
+use minimq_common::acl::{AccessLevel, Denied, Request, Rights, ViaGateway, reload_changed_users};
 use minimq_common::monitoring::Monitored;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
-use minimq_remoting::internal::source_of;
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
 use tokio_util::sync::CancellationToken;
 
@@ -47,7 +45,7 @@ impl Service for Handler {
             return answers.refuse(command.id(), response::NO_PERMISSION, LACKS_ACCESS_CONTROL);
         }
         // This server may be relying on a firewall, which the gateway bypasses.
-        let is_from_gateway = source_of(answers.connection()).gateway_client.is_some();
+        let is_from_gateway = answers.connection().source().gateway_client.is_some();
         if is_from_gateway
             && state.access.is_none()
             && state.registration.admission() != Admission::Anybody
@@ -117,7 +115,7 @@ fn check_access(
     // This server reads the users file that the broker writes. Check it for changes on every request, so that a
     // revocation applies here as soon as the broker has confirmed it.
     reload_changed_users(access);
-    let source = source_of(connection);
+    let source = connection.source();
     let request = Request {
         code: command.code,
         fields: || command.ext.iter(),

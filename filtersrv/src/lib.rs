@@ -29,7 +29,6 @@ mod active_filter;
 mod batch;
 mod command_line;
 mod compiler;
-#[doc(hidden)]
 pub mod config;
 mod deployed;
 mod evaluator;
@@ -41,13 +40,11 @@ mod metrics;
 mod pull;
 mod registration;
 mod repository;
-#[doc(hidden)]
 pub mod server;
 mod state;
 mod statistics;
 mod upload;
 
-#[doc(hidden)]
 pub use command_line::run;
 pub use config::FiltersrvConfig;
 pub use server::{FilterServer, Running, StartError};

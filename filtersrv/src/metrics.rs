@@ -4,7 +4,7 @@ use std::fmt;
 
 use minimq_common::monitoring::{Monitored, Quantile, Series, Trouble, tls_warning};
 use minimq_protocol::body::FilterStats;
-use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
+use minimq_protocol::report::health::{Impact, ProblemKind, ProblemList};
 
 use crate::state::{LACKS_ACCESS_CONTROL, State};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use minimq_common::acl::internal::{AccessLevel, Rights};
+use minimq_common::acl::{AccessLevel, Rights};
 use minimq_protocol::body::{ConsumerConnection, MessageModel};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
@@ -13,8 +13,8 @@ use minimq_protocol::header::{
     PullMessageResponse,
 };
 use minimq_protocol::message::split_records;
+use minimq_protocol::message::sys_flag::pull as pull_flag;
 use minimq_protocol::name::FILTERSRV_CONSUMER_GROUP;
-use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, SerializeType};
 use minimq_remoting::{Answers, Responder};
 use tokio_util::sync::CancellationToken;

@@ -8,12 +8,12 @@ use minimq_common::config::Config;
 use minimq_common::listen::is_confined;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::gateway::{CHECKS_ACCESS_FIELD, OPEN_ACCESS_FIELD};
 use minimq_protocol::header::{
     CONFINED, JUDGES, PullMessageRequest, RegisterFilterServerRequest, RegisterFilterServerResponse,
 };
-use minimq_protocol::internal::gateway::{CHECKS_ACCESS_FIELD, OPEN_ACCESS_FIELD};
+use minimq_protocol::message::sys_flag::pull as pull_flag;
 use minimq_protocol::name::{FILTERSRV_CONSUMER_GROUP, SELF_TEST_TOPIC};
-use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_remoting::{CallError, Client, Connection, Credentials, RequestSigner};
 use parking_lot::Mutex;
 use tokio::sync::watch;

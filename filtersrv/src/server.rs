@@ -11,8 +11,9 @@ use minimq_common::config::{Config, Invalid};
 use minimq_common::monitoring::{Monitoring, Node};
 use minimq_filter_engine::{CompileError, Engine};
 use minimq_protocol::body::FilterServerStats;
-use minimq_remoting::internal::LocalServer;
-use minimq_remoting::{Client, ClientConfig, Server, ServerConfig, ServerHandle, TlsError};
+use minimq_remoting::{
+    Client, ClientConfig, LocalServer, Server, ServerConfig, ServerHandle, TlsError,
+};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use minimq_filter_engine::FilterHash;
 use minimq_protocol::Command;
 use minimq_protocol::code::response;
-use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::RegisterMessageFilterClassRequest;
+use minimq_protocol::message::crc::body_crc;
 use minimq_remoting::{Answers, Connection, Responder};
 use tokio::sync::OwnedSemaphorePermit;
 

@@ -1,7 +1,8 @@
 //! Any bytes as a ROCKETMQ header: what is read can be written, and reads the same again.
 
 use bytes::Bytes;
-use minimq_protocol::{SerializeType, frame};
+use minimq_protocol::SerializeType;
+use minimq_protocol::wire::frame;
 
 pub(crate) fn run(header: &[u8]) {
     let mut bytes = (4 + header.len() as u32).to_be_bytes().to_vec();

@@ -1,9 +1,10 @@
 //! A stream of bytes as a connection reads it: frames are cut off until one is bad or not whole.
 
 use bytes::Bytes;
-use minimq_protocol::command::{FieldTexts, UsualSend};
-use minimq_protocol::frame::{self, Check};
 use minimq_protocol::header::{PullMessageRequest, RegisterBrokerRequest, SendMessageRequest};
+use minimq_protocol::wire::command::{FieldTexts, UsualSend};
+use minimq_protocol::wire::frame;
+use minimq_protocol::wire::frame::Check;
 
 /// Small, so that the limit is met.
 const MAX_FRAME_LEN: usize = 4096;

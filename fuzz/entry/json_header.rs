@@ -2,7 +2,8 @@
 //! command, ours does too.
 
 use bytes::Bytes;
-use minimq_protocol::{Command, Language, SerializeType, frame};
+use minimq_protocol::wire::frame;
+use minimq_protocol::{Command, Language, SerializeType};
 use serde_json::{Map, Value};
 
 pub(crate) fn run(header: &[u8]) {

@@ -1,12 +1,14 @@
 //! Any bytes as a record of a stored message, as a properties text and as the body of a batch send.
 #![allow(dead_code)] // each user takes its part
 
-use minimq_protocol::batch::{self, BatchError, BatchRecord};
-use minimq_protocol::message::{
-    MAGIC_V1, MessageView, RecordRef, Verdict, VerifyBody, check, patch, split_records,
+use minimq_protocol::message::batch::{BatchError, BatchRecord};
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::message::properties::{
+    Properties, PropertiesBuf, joined_len, needs_separator,
 };
-use minimq_protocol::message_id::OffsetId;
-use minimq_protocol::properties::{Properties, PropertiesBuf, joined_len, needs_separator};
+use minimq_protocol::message::{
+    MAGIC_V1, MessageView, RecordRef, Verdict, VerifyBody, batch, check, patch, split_records,
+};
 
 /// Bytes taken as records are read within their bounds or refused, and what is read writes the same bytes again.
 pub(crate) fn records_are_read_or_refused(data: &[u8]) {

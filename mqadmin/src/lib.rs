@@ -108,7 +108,6 @@
 
 mod cli;
 mod commands;
-mod compat;
 mod connection;
 #[cfg(feature = "console")]
 mod console;
@@ -117,21 +116,15 @@ mod console;
 mod console;
 mod dialect;
 mod failure;
-#[doc(hidden)]
-pub mod internal;
 mod operations;
 mod options;
 mod output;
 mod queries;
 mod syntax;
 
-#[doc(hidden)]
 pub use cli::run::run;
-#[doc(hidden)]
 pub use commands::minimq::cluster_file::apply_file;
-#[doc(hidden)]
-pub use commands::nouns::cluster_catalog::init_catalog;
-#[doc(hidden)]
+pub use commands::nouns::cluster_catalog::{init_catalog, join_catalog};
+pub use connection::credentials::{credentials_text, password_in_file};
 pub use console::Console;
-#[doc(hidden)]
 pub use queries::diagnosis::MAX_CLOCK_SKEW_S;

@@ -19,31 +19,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
 pub enum Console {}
 
 impl Console {
-    /// Returns an error: the feature is missing.
-    ///
-    /// # Errors
-    /// Always.
-    pub fn start_with(
-        _name_servers: &str,
-        _port: u16,
-        _tls: Vec<(String, String)>,
-    ) -> Result<Self, String> {
-        Err(MISSING.to_owned())
-    }
-
-    /// Returns an error: the feature is missing.
-    ///
-    /// # Errors
-    /// Always.
-    pub fn start_with_login(
-        name_servers: &str,
-        port: u16,
-        tls: Vec<(String, String)>,
-    ) -> Result<Self, String> {
-        Self::start_with(name_servers, port, tls)
-    }
-
-    pub(crate) fn start_on(
+    pub fn start(
         _name_servers: &str,
         _bind: std::net::SocketAddr,
         _tls: Vec<(String, String)>,

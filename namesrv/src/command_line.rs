@@ -18,7 +18,7 @@ use minimq_remoting::cannot_listen;
 use crate::config::NamesrvConfig;
 use crate::consensus::Ending;
 use crate::handler::access_settings;
-use crate::server::NameServer;
+use crate::server::{Embedding, NameServer};
 
 /// The name server of a mini-MQ or RocketMQ 4.x cluster: brokers register with it, clients ask it for routes.
 #[derive(Debug, Parser)]
@@ -111,17 +111,17 @@ async fn serve(config: Arc<Config<NamesrvConfig>>, logging: Logging) -> Result<(
     let logging = Arc::new(logging);
     loop {
         let log_handle = logging.clone();
-        let running = NameServer::start_with(
-            config.clone(),
-            Box::new(move |update, settings| {
+        let embedding = Embedding {
+            on_update: Box::new(move |update, settings| {
                 if update.changed("logLevel")
                     && let Err(error) = log_handle.set_level(&settings.logging.level)
                 {
                     tracing::error!("{error}");
                 }
             }),
-        )
-        .map_err(error_text)?;
+            ..Embedding::default()
+        };
+        let running = NameServer::start_embedded(config.clone(), embedding).map_err(error_text)?;
         let addr = running.local_addr();
         tracing::info!("listening on {addr}");
         ready::announce(format_args!(

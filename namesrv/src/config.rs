@@ -211,7 +211,6 @@ impl Listens for NamesrvConfig {
     }
 }
 
-#[doc(hidden)]
 impl NamesrvConfig {
     /// Checks that involve several keys, for [`Config::load_with`](minimq_common::config::Config::load_with).
     ///

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use minimq_common::config::Config;
 use minimq_protocol::body::BrokerData;
-use minimq_remoting::internal::serve_in_memory;
+use minimq_remoting::serve_in_memory;
 use tokio::io::DuplexStream;
 use tokio_util::sync::CancellationToken;
 
@@ -14,8 +14,7 @@ use crate::consensus::machine::Machine;
 use crate::consensus::state::Sets;
 use crate::consensus::{Consensus, Ending};
 use crate::handler::{Handler, State};
-use crate::internal::Embedding;
-use crate::{NamesrvConfig, StartError};
+use crate::{Embedding, NamesrvConfig, StartError};
 
 /// A simulated name server in a Raft group. It runs until its tokio runtime is dropped.
 #[derive(Clone)]

@@ -47,27 +47,23 @@
 mod blocking;
 mod catalog;
 mod command_line;
-#[doc(hidden)]
 pub mod config;
-#[doc(hidden)]
 pub mod consensus;
 mod handler;
 mod in_memory;
-#[doc(hidden)]
-pub mod internal;
-#[doc(hidden)]
 pub mod kv_config;
 mod metrics;
 mod proxies;
-#[doc(hidden)]
 pub mod registry;
-#[doc(hidden)]
 pub mod server;
 
-#[doc(hidden)]
+pub use catalog::LocalCatalogs;
 pub use command_line::run;
 pub use config::NamesrvConfig;
-pub use consensus::LogError;
-#[doc(hidden)]
+pub use consensus::disk::{Folder, LogFile};
+pub use consensus::machine::Machine;
+pub use consensus::peers::MAX_PEERS;
+pub use consensus::{Ending, Greeting, GreetingError, LogError, greet};
 pub use handler::OnUpdate;
-pub use server::{NameServer, Running, StartError};
+pub use in_memory::InMemory;
+pub use server::{Embedding, InNode, NameServer, Running, StartError};

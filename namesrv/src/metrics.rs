@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 
 use minimq_common::monitoring::{Monitored, Series, Trouble, tls_warning};
-use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
+use minimq_protocol::report::health::{Impact, ProblemKind, ProblemList};
 
 use crate::catalog::CommandLog;
 use crate::handler::State;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use minimq_common::internal::escape_line;
+use minimq_common::escape::escape_line;
 use minimq_protocol::body::{KnownProxy, ProxyList, ProxyReport};
 
 /// A proxy that is silent for this long is listed as "away" (presumably down). Proxies report every 5 s.

@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dashmap::DashMap;
-use minimq_common::acl::{AccessControl, AclFileError};
+use minimq_common::acl::{AccessControl, AclFileError, UserSettings};
 use minimq_common::atomic_file::AtomicFileError;
 use minimq_common::clock::Clock;
 use minimq_common::config::{Config, Invalid};
 use minimq_common::monitoring::{Monitoring, Node};
-use minimq_protocol::internal::health::ProblemList;
+use minimq_protocol::report::health::{Deployment, ProblemList};
 use minimq_remoting::{Server, ServerConfig, ServerHandle};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
@@ -24,7 +24,6 @@ use crate::config::NamesrvConfig;
 use crate::consensus::machine::Machine;
 use crate::consensus::{self, Brokers, Consensus, Ending, LogError};
 use crate::handler::{Handler, OnUpdate, State, follow_catalog_users};
-use crate::internal::Embedding;
 use crate::kv_config::KvConfig;
 use crate::registry::{Registry, View};
 
@@ -77,6 +76,34 @@ pub struct InNode {
     pub problems: watch::Receiver<ProblemList>,
 }
 
+/// Options, beyond the configuration keys, for a program that embeds a name server.
+pub struct Embedding {
+    /// Called when a request has changed settings.
+    pub on_update: OnUpdate,
+    /// Elections count a broker as lost when it has been silent for this long.
+    pub heartbeat_timeout_ms: i64,
+    /// The user accounts of a broker on this machine, against which the name server authorizes requests. The name
+    /// server's own account counts as an admin.
+    pub users: Option<UserSettings>,
+    /// Set if the name server runs inside `minimq node`.
+    pub node: Option<InNode>,
+    /// Describes the enclosing `minimq node` process and its peers, so that tools can tell the operator which peers do
+    /// not answer.
+    pub deployment: Option<Deployment>,
+}
+
+impl Default for Embedding {
+    fn default() -> Self {
+        Self {
+            on_update: Box::new(|_, _| ()),
+            heartbeat_timeout_ms: crate::consensus::HEARTBEAT_TIMEOUT_MS,
+            users: None,
+            node: None,
+            deployment: None,
+        }
+    }
+}
+
 impl NameServer {
     /// Reads the KV configuration, binds the port and accepts connections. Must be called inside a tokio runtime.
     ///
@@ -86,25 +113,11 @@ impl NameServer {
         Self::start_embedded(config, Embedding::default())
     }
 
-    /// As [`start`](Self::start). `on_update` is called when a request has changed settings.
+    /// Starts a name server inside another program.
     ///
     /// # Errors
     /// [`StartError`].
-    #[doc(hidden)]
-    pub fn start_with(
-        config: Arc<Config<NamesrvConfig>>,
-        on_update: OnUpdate,
-    ) -> Result<Running, StartError> {
-        Self::start_embedded(
-            config,
-            Embedding {
-                on_update,
-                ..Embedding::default()
-            },
-        )
-    }
-
-    pub(crate) fn start_embedded(
+    pub fn start_embedded(
         config: Arc<Config<NamesrvConfig>>,
         embedding: Embedding,
     ) -> Result<Running, StartError> {
@@ -163,13 +176,11 @@ impl Running {
     }
 
     /// The registered brokers and topics.
-    #[doc(hidden)]
     pub fn view(&self) -> &Arc<View> {
         &self.state.view
     }
 
     /// Whether the broker at this address is registered, with its topics.
-    #[doc(hidden)]
     pub fn knows(&self, broker: &str) -> bool {
         self.state.registry.lock().is_live(broker)
     }
@@ -180,7 +191,6 @@ impl Running {
     }
 
     /// Waits until this name server can no longer take part in elections and must be restarted. Returns the reason.
-    #[doc(hidden)]
     pub async fn ended(&self) -> Ending {
         match &self.state.consensus {
             Some(consensus) => consensus.ended().await,
@@ -189,7 +199,6 @@ impl Running {
     }
 
     /// Why this name server cannot take part in elections at the moment, or `None` if it can.
-    #[doc(hidden)]
     pub fn why_no_vote(&self) -> Option<String> {
         let consensus = self.state.consensus.as_ref()?;
         let fallback_reason = match (consensus.leader(), consensus.is_voter()) {
@@ -208,7 +217,6 @@ impl Running {
 
     /// Whether this name server's routes include the master of `set`, and the set's queues of `topic` if one is given.
     /// For an inactive set, the master alone is enough.
-    #[doc(hidden)]
     pub fn routes_to(&self, cluster: &str, set: &str, topic: Option<&str>) -> bool {
         let view = &self.state.view;
         let has_queues = |topic| {
@@ -220,7 +228,6 @@ impl Running {
     }
 
     /// Whether this name server knows of a catalog for the cluster.
-    #[doc(hidden)]
     pub fn has_catalog(&self, cluster: &str) -> bool {
         let consensus = self.state.consensus.as_ref();
         consensus.is_some_and(|consensus| consensus.clusters_with_catalog().contains(cluster))

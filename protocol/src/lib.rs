@@ -1,8 +1,8 @@
 //! The RocketMQ 4.x remoting protocol as pure functions: frames, headers, bodies, messages, properties and ids. Uses
 //! no sockets and no async runtime.
 //!
-//! To read the code, begin with `frame`, which finds frames in bytes. Continue with `command` (the two encodings of
-//! headers), `ext_fields` (how header fields are stored) and `header` (typed headers).
+//! To read the code, begin with `wire/frame`, which finds frames in bytes. Continue with `wire/command` (the two
+//! encodings of headers), `wire/ext_fields` (how header fields are stored) and `header` (typed headers).
 //!
 //! JSON bodies are declared with the macro `body!`, as in `pub struct TopicList: Fastjson, large { .. }`. The word
 //! after the colon is the *flavour* in which the body is sent: `Standard` JSON, or the dialect of `Fastjson`,
@@ -36,88 +36,46 @@
 //! - An *inner address* is the real address of a server behind a gateway.
 //! - In RocketMQ's *unit mode*, a deployment is partitioned into named *units*.
 //!
-//! In `internal/catalog/`:
+//! In `catalog/`:
 //! - An *entry* is one key of the catalog with its value, such as the settings of a topic.
 //! - The catalog's *revision* is a number that rises with each change.
 //! - A *tombstone* is an entry that tells all broker sets to delete a topic.
 //! - The *leader* is the name server that leads the Raft group.
 //! - A broker *follows* the catalog when it keeps a local copy and applies the entries.
-//!
-//! In `internal/sql/`:
-//! - A *selector* is the SQL expression of a consumer's subscription, which tests a message's properties.
-//! - A *where expression* is the SQL expression of an attachment or of `--where`, which can also test a JSON body.
-//! - A *path* names a value in the JSON body, as `$.items[0].price` does. The wildcard `[*]` stands for every element
-//!   of an array.
-//! - A *reference* is a path or a property's name.
-//! - A *mismatch* is a value whose type does not fit a where expression, such as a text compared with a number.
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
-pub mod acl_signature;
-#[doc(hidden)]
-pub mod batch;
 pub mod body;
-#[doc(hidden)]
-pub mod byte_str;
+pub mod catalog;
+#[warn(missing_docs)]
 pub mod code;
-#[doc(hidden)]
-pub mod command;
-#[doc(hidden)]
-pub mod compression;
-#[doc(hidden)]
-pub mod crc;
-#[doc(hidden)]
-pub mod delay_level;
-#[doc(hidden)]
-pub mod ext_fields;
-#[doc(hidden)]
-pub mod frame;
-#[doc(hidden)]
-pub mod hash;
-#[doc(hidden)]
+pub mod filter;
+pub mod gateway;
 pub mod header;
-#[doc(hidden)]
 pub mod hex;
-#[doc(hidden)]
-pub mod internal;
-#[doc(hidden)]
 pub mod json;
-#[doc(hidden)]
-pub mod language;
-#[doc(hidden)]
 pub mod message;
-#[doc(hidden)]
-pub mod message_id;
-#[doc(hidden)]
 pub mod name;
+#[warn(missing_docs)]
 pub mod perm;
-#[doc(hidden)]
-pub mod properties;
+#[warn(missing_docs)]
 pub mod refusal;
-#[doc(hidden)]
-pub mod subscription;
-#[doc(hidden)]
-pub mod sys_flag;
-#[doc(hidden)]
+pub mod replication;
+pub mod report;
+pub mod settings;
+pub mod text;
 pub mod time_zone;
-#[doc(hidden)]
-pub mod timer;
-#[doc(hidden)]
-pub mod unique_key;
-#[doc(hidden)]
-pub mod version;
+pub mod wire;
 
-pub use byte_str::ByteStr;
-pub use command::{Command, SerializeType};
-#[doc(hidden)]
-pub use command::{RequestId, encode_answer_head, encode_request_head};
-pub use compression::{CompressionError, CompressionType};
-pub use ext_fields::ExtFields;
-pub use frame::FrameError;
-#[doc(hidden)]
 pub use header::{FieldSink, Header, HeaderError, NoHeader};
-pub use language::Language;
 pub use message::MessageView;
-pub use message_id::{MessageIdError, OffsetId};
+pub use message::compression::{CompressionError, CompressionType};
+pub use message::id::{MessageIdError, OffsetId};
+pub use message::properties::Properties;
 pub use name::ClientNameError;
-pub use properties::Properties;
+pub use wire::byte_str::ByteStr;
+pub use wire::command::{
+    Command, RequestId, SerializeType, encode_answer_head, encode_request_head,
+};
+pub use wire::ext_fields::ExtFields;
+pub use wire::frame::FrameError;
+pub use wire::language::Language;

@@ -10,7 +10,6 @@ pub const WRITE: i32 = 2;
 pub const INHERIT: i32 = 1;
 
 /// Whether no bits other than `READ`, `WRITE` and `INHERIT` are set.
-#[doc(hidden)]
 #[must_use]
 pub fn is_valid(perm: i32) -> bool {
     perm & !(READ | WRITE | INHERIT) == 0
@@ -48,3 +47,6 @@ pub fn text(perm: i32) -> &'static str {
         _ => "RWX",
     }
 }
+
+/// The permission of an ordinary topic.
+pub const READ_WRITE: i32 = READ | WRITE;

@@ -4,12 +4,10 @@
 use crate::Command;
 
 /// The name of the header field that carries the `RefusalKind`.
-#[doc(hidden)]
 pub const FIELD: &str = "refusal";
 
 /// The name of the header field that marks a request as forwarded by a former master to the new one. The answer carries
 /// the field too.
-#[doc(hidden)]
 pub const FORWARDED: &str = "forwarded";
 
 /// The machine-readable reason for a refusal.
@@ -73,21 +71,18 @@ const NAMES: [(RefusalKind, &str); 16] = [
 
 impl RefusalKind {
     /// This kind's name on the wire.
-    #[doc(hidden)]
     pub fn name(self) -> &'static str {
         let found = NAMES.iter().find(|(kind, _)| *kind == self);
         found.map_or("", |(_, name)| name)
     }
 
     /// Parses the field's value. `None` for a kind that a later release has added.
-    #[doc(hidden)]
     pub fn from_name(name: &str) -> Option<Self> {
         let found = NAMES.iter().find(|(_, known)| *known == name);
         found.map(|(kind, _)| *kind)
     }
 
     /// The kind that an answer names.
-    #[doc(hidden)]
     pub fn of(answer: &Command) -> Option<Self> {
         Self::from_name(answer.ext.get(FIELD)?)
     }

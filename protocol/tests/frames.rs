@@ -2,9 +2,10 @@
 
 use bytes::{Bytes, BytesMut};
 use minimq_protocol::code::{request, response};
-use minimq_protocol::command::FLAG_RESPONSE;
-use minimq_protocol::frame::{self, Check, FrameError, MAX_FRAME_LEN};
 use minimq_protocol::header::{GetRouteInfoRequest, SendMessageRequest, SendMessageRequestV2};
+use minimq_protocol::wire::command::FLAG_RESPONSE;
+use minimq_protocol::wire::frame;
+use minimq_protocol::wire::frame::{Check, FrameError, MAX_FRAME_LEN};
 use minimq_protocol::{Command, Language, NoHeader, SerializeType, encode_answer_head, hex};
 
 fn unhex(text: &str) -> Bytes {

@@ -1,13 +1,14 @@
 //! Every JSON body recorded from RocketMQ 4.9.8, 4.2.0 and the Go client decodes into its type and encodes to the same
 //! value. Java's bodies encode to the same bytes wherever the order matters.
 
-use minimq_protocol::body::*;
-use minimq_protocol::code::request;
-use minimq_protocol::json::{self, BodyError, Flavour, FromValue, ToJson, Value};
-use minimq_protocol::version::V4_9_8;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::PathBuf;
+
+use minimq_protocol::body::*;
+use minimq_protocol::code::request;
+use minimq_protocol::json::{self, BodyError, Flavour, FromValue, ToJson, Value};
+use minimq_protocol::wire::version::V4_9_8;
 
 fn golden(path: &str) -> Vec<u8> {
     let path = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden")).join(path);

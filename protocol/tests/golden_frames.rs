@@ -3,7 +3,8 @@
 
 use bytes::BytesMut;
 use minimq_protocol::SerializeType;
-use minimq_protocol::frame::{self, Check, MAX_FRAME_LEN};
+use minimq_protocol::wire::frame;
+use minimq_protocol::wire::frame::{Check, MAX_FRAME_LEN};
 use serde_json::{Map, Value};
 
 use crate::support::frames::{Golden, ext_map, golden_frames};

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use minimq_protocol::catalog::map::CatalogHeader;
 use minimq_protocol::code::request;
 use minimq_protocol::header::*;
-use minimq_protocol::internal::catalog::map::CatalogHeader;
 use minimq_protocol::{Command, ExtFields, Header, HeaderError};
 
 use crate::support::frames::golden_frames;
@@ -178,7 +178,7 @@ const WITHOUT_FIELDS: &[i32] = &[
     31110, 31111, 31112, 31125, 31009, 31064, 31130, 31140, 31141, 31142,
 ];
 
-/// Requests that set up a connection through a gateway. Their fields are in `internal::gateway`.
+/// Requests that set up a connection through a gateway. Their fields are in `gateway`.
 const OF_GATEWAYS: &[i32] = &[31062, 31063];
 
 /// Requests that nobody serves.

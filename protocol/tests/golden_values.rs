@@ -1,8 +1,9 @@
 //! Codes, versions, flags and header words hold against the tables recorded from the 4.9.8 classes.
 
 use minimq_protocol::code::{request, response};
-use minimq_protocol::command::{FLAG_ONEWAY, FLAG_RESPONSE};
-use minimq_protocol::{Command, SerializeType, version};
+use minimq_protocol::wire::command::{FLAG_ONEWAY, FLAG_RESPONSE};
+use minimq_protocol::wire::version;
+use minimq_protocol::{Command, SerializeType};
 
 use crate::support::{number, rows, string};
 

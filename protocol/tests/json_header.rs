@@ -2,8 +2,9 @@
 //! Java peer accepts.
 
 use bytes::Bytes;
-use minimq_protocol::frame::{self, FrameError};
 use minimq_protocol::header::{PullMessageRequest, SendMessageRequest};
+use minimq_protocol::wire::frame;
+use minimq_protocol::wire::frame::FrameError;
 use minimq_protocol::{Command, HeaderError, Language, SerializeType};
 
 fn read_bytes(header: &[u8]) -> Result<Command, FrameError> {

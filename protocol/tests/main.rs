@@ -15,8 +15,5 @@ mod no_allocation;
 mod registration_bodies;
 mod round_trip;
 mod rules_golden;
-mod sql_differential;
 mod support;
 mod usual_send;
-mod where_expressions;
-mod where_sqlite;

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use minimq_protocol::batch::{self, BatchRecord};
 use minimq_protocol::code::request;
-use minimq_protocol::hash::{JavaHash, index_key_hash, java_string_hash, tags_code};
+use minimq_protocol::hex;
+use minimq_protocol::message::batch::BatchRecord;
+use minimq_protocol::message::hash::{JavaHash, index_key_hash, java_string_hash, tags_code};
+use minimq_protocol::message::id::{MAX_ID_LEN, OffsetId};
+use minimq_protocol::message::properties::{Properties, PropertiesBuf, Soundness};
 use minimq_protocol::message::{
     BORN_HOST_AT, Damage, MAGIC_BLANK, MAGIC_V1, MAGIC_V2, MessageError, MessageView, RecordFields,
-    Verdict, VerifyBody, check, patch, split_records,
+    Verdict, VerifyBody, batch, check, crc, patch, split_records, sys_flag,
 };
-use minimq_protocol::message_id::{MAX_ID_LEN, OffsetId};
-use minimq_protocol::properties::{Properties, PropertiesBuf, Soundness};
-use minimq_protocol::{crc, hex, sys_flag};
 
 use crate::support::{bytes, frame_body, frame_index, json, number, optional, rows, string};
 

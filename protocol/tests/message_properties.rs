@@ -4,19 +4,19 @@ use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use jiff::tz::TimeZone;
-use minimq_protocol::acl_signature::SigningKey;
-use minimq_protocol::batch::{self, BatchRecord};
-use minimq_protocol::compression::CompressionType;
-use minimq_protocol::crc::body_crc;
-use minimq_protocol::message::{
-    EncodeError, MessageView, RecordFields, Verdict, VerifyBody, check,
-};
-use minimq_protocol::message_id::OffsetId;
-use minimq_protocol::name;
-use minimq_protocol::properties::{
+use minimq_protocol::message::batch::BatchRecord;
+use minimq_protocol::message::compression::CompressionType;
+use minimq_protocol::message::crc::body_crc;
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::message::properties::{
     Properties, PropertiesBuf, UserPropertyError, check_user_property,
 };
-use minimq_protocol::unique_key::{UniqueKey, UniqueKeyGenerator};
+use minimq_protocol::message::unique_key::{UniqueKey, UniqueKeyGenerator};
+use minimq_protocol::message::{
+    EncodeError, MessageView, RecordFields, Verdict, VerifyBody, batch, check,
+};
+use minimq_protocol::name;
+use minimq_protocol::wire::signature::SigningKey;
 use proptest::collection::vec;
 use proptest::prelude::*;
 

@@ -3,8 +3,9 @@
 
 use bytes::{Bytes, BytesMut};
 use minimq_protocol::code::{request, response};
-use minimq_protocol::frame::{self, Check, MAX_FRAME_LEN};
 use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2, SendMessageResponse};
+use minimq_protocol::wire::frame;
+use minimq_protocol::wire::frame::{Check, MAX_FRAME_LEN};
 use minimq_protocol::{Command, SerializeType, encode_answer_head};
 
 const MESSAGES: usize = 1_000;

@@ -1,7 +1,7 @@
 //! Broker registrations: plain, compressed, of old versions, and broken ones.
 
 use minimq_protocol::body::*;
-use minimq_protocol::version::{V3_0_11, V4_9_8, V5_0_0};
+use minimq_protocol::wire::version::{V3_0_11, V4_9_8, V5_0_0};
 use proptest::prelude::*;
 
 #[test]

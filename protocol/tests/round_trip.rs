@@ -2,7 +2,8 @@
 //! panic.
 
 use bytes::{Bytes, BytesMut};
-use minimq_protocol::frame::{self, Check, MAX_FRAME_LEN};
+use minimq_protocol::wire::frame;
+use minimq_protocol::wire::frame::{Check, MAX_FRAME_LEN};
 use minimq_protocol::{ByteStr, Command, ExtFields, Language, SerializeType};
 use proptest::collection::vec;
 use proptest::prelude::*;

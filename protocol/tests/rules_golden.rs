@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use jiff::tz::TimeZone;
-use minimq_protocol::acl_signature::{self, SigningKey};
 use minimq_protocol::code::request;
-use minimq_protocol::compression::{CompressionError, CompressionType};
-use minimq_protocol::delay_level::{self, DelayLevels};
-use minimq_protocol::message::split_records;
-use minimq_protocol::subscription::TagExpression;
-use minimq_protocol::unique_key::{UniqueKey, UniqueKeyGenerator};
-use minimq_protocol::{hex, name, perm, sys_flag};
+use minimq_protocol::filter::subscription::TagExpression;
+use minimq_protocol::message::compression::{CompressionError, CompressionType};
+use minimq_protocol::message::delay_level::DelayLevels;
+use minimq_protocol::message::unique_key::{UniqueKey, UniqueKeyGenerator};
+use minimq_protocol::message::{delay_level, split_records, sys_flag};
+use minimq_protocol::wire::signature;
+use minimq_protocol::wire::signature::SigningKey;
+use minimq_protocol::{hex, name, perm};
 
 use crate::support::{bytes, frame_body, frame_index, json, number, optional, rows, string};
 
@@ -170,7 +171,7 @@ fn tag_expressions_are_read_as_java_reads_them() {
 fn tags_of_one_hash_pass_the_broker_and_not_the_consumer() {
     // "AaAa" and "BBBB" have the same Java hash code. The broker compares only hash codes, and the consumer the tags.
     let expression = TagExpression::parse(Some("AaAa || TagB")).unwrap();
-    let code = minimq_protocol::hash::tags_code;
+    let code = minimq_protocol::message::hash::tags_code;
     for (tag, broker, consumer) in [
         (Some("AaAa"), true, true),
         (Some("BBBB"), true, false),
@@ -457,15 +458,15 @@ fn signed_bytes_and_signature_are_java_s() {
         };
         let (access_key, secret, token) = (string(&row[2]), string(&row[3]), optional(&row[4]));
         let mut fields = fields(&map);
-        fields.push((acl_signature::ACCESS_KEY, &access_key));
+        fields.push((signature::ACCESS_KEY, &access_key));
         if let Some(token) = &token {
-            fields.push((acl_signature::SECURITY_TOKEN, token));
+            fields.push((signature::SECURITY_TOKEN, token));
         }
-        let content = acl_signature::content(fields.iter().copied(), &body);
+        let content = signature::content(fields.iter().copied(), &body);
         assert_eq!(hex::encode(&content), row[5], "{row:?}");
-        let signature = acl_signature::sign(&secret, fields.iter().copied(), &body);
+        let signature = signature::sign(&secret, fields.iter().copied(), &body);
         assert_eq!(signature, string(&row[6]), "{row:?}");
-        fields.push((acl_signature::SIGNATURE, &signature));
+        fields.push((signature::SIGNATURE, &signature));
         let key = SigningKey::new(&secret);
         assert!(
             key.verify(fields.iter().copied(), &body, &signature),
@@ -491,7 +492,7 @@ fn signed_bytes_and_signature_are_java_s() {
 #[test]
 fn hmac_is_java_s() {
     for row in rows("acl-hmac-sha1") {
-        let signature = acl_signature::sign(&string(&row[1]), [], &bytes(&row[0]));
+        let signature = signature::sign(&string(&row[1]), [], &bytes(&row[0]));
         assert_eq!(signature, string(&row[2]), "{row:?}");
     }
 }
@@ -515,11 +516,11 @@ fn a_known_request_gets_its_known_signature() {
         ("AccessKey", "RocketMQ"),
     ];
     assert_eq!(
-        acl_signature::content(fields, b"hi"),
+        signature::content(fields, b"hi"),
         b"RocketMQpgT1TBW10240017000000000000WAIT\x01true0falsefalsebrk-ahi"
     );
     assert_eq!(
-        acl_signature::sign("12345678", fields, b"hi"),
+        signature::sign("12345678", fields, b"hi"),
         "kEDxR0ECu3H2C7uAx3A6spO+Bqo="
     );
 }
@@ -541,14 +542,12 @@ fn recorded_signatures_verify_and_those_with_a_wrong_secret_do_not() {
     ];
     let (mut verified, mut refused) = (0, Vec::new());
     for entry in frame_index() {
-        let Some(signature) = entry["extFields"][acl_signature::SIGNATURE].as_str() else {
+        let Some(signature) = entry["extFields"][signature::SIGNATURE].as_str() else {
             continue;
         };
         let (fields, body) = (fields(&entry["extFields"]), frame_body(&entry));
-        let secret = accounts[entry["extFields"][acl_signature::ACCESS_KEY]
-            .as_str()
-            .unwrap()];
-        if acl_signature::verify(secret, fields.iter().copied(), &body, signature) {
+        let secret = accounts[entry["extFields"][signature::ACCESS_KEY].as_str().unwrap()];
+        if signature::verify(secret, fields.iter().copied(), &body, signature) {
             verified += 1;
         } else {
             refused.push(entry["file"].as_str().unwrap().to_owned());
@@ -562,7 +561,7 @@ fn recorded_signatures_verify_and_those_with_a_wrong_secret_do_not() {
 #[test]
 fn a_doubled_field_counts_once_and_fields_sort_as_java_sorts() {
     assert_eq!(
-        acl_signature::content(
+        signature::content(
             [("b", "1"), ("a", "2"), ("b", "3"), ("Signature", "x")],
             b""
         ),
@@ -570,7 +569,7 @@ fn a_doubled_field_counts_once_and_fields_sort_as_java_sorts() {
     );
     // U+1F600 is a pair of code units below U+FFFD, so Java puts it first.
     assert_eq!(
-        acl_signature::content([("\u{FFFD}", "1"), ("\u{1F600}", "2")], b""),
+        signature::content([("\u{FFFD}", "1"), ("\u{1F600}", "2")], b""),
         b"21"
     );
 }

@@ -4,9 +4,10 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use minimq_protocol::code::request::{SEND_BATCH_MESSAGE, SEND_MESSAGE_V2};
-use minimq_protocol::command::{FieldTexts, UsualSend};
 use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2};
-use minimq_protocol::{Command, Language, SerializeType, frame};
+use minimq_protocol::wire::command::{FieldTexts, UsualSend};
+use minimq_protocol::wire::frame;
+use minimq_protocol::{Command, Language, SerializeType};
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 

@@ -7,9 +7,9 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
+use minimq_common::access_address::AccessAddress;
 use minimq_common::config::Config;
 use minimq_common::grpc::{PROXY_STARTED, ProxyMode, ProxyOptions, with_long_options};
-use minimq_common::internal::AccessAddress;
 use minimq_common::shutdown::Shutdown;
 use minimq_common::{listen, logging, program, ready};
 use minimq_remoting::cannot_listen;
@@ -145,7 +145,7 @@ pub fn check(settings: &ProxyConfig) -> Outcome {
 async fn serve(config: &Config<ProxyConfig>, host: &Host, started_at: Instant) -> Outcome {
     let shutdown = Shutdown::new();
     shutdown.on_signals()?;
-    let running = Proxy::start_with(config, Timings::default(), host)?;
+    let running = Proxy::start_embedded(config, Timings::default(), host)?;
     ready::announce(format_args!(
         "The proxy boot success, {} (ready in {} ms)",
         running.local_addr(),

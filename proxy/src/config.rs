@@ -3,10 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use minimq_common::access_address::AccessAddress;
 use minimq_common::clock::Clock;
 use minimq_common::config::{Config, ConfigError, Invalid, Sources, Value};
 use minimq_common::grpc::GrpcKeys;
-use minimq_common::internal::AccessAddress;
 use minimq_common::listen::{LOOPBACK, Listens, host_of};
 use minimq_common::logging::LogConfig;
 use minimq_common::monitoring::MonitoringKeys;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use minimq_protocol::internal::health::DismissalCause;
+use minimq_protocol::report::health::DismissalCause;
 use tokio::sync::watch;
 
 #[derive(Default)]

@@ -58,20 +58,19 @@ mod config;
 mod dismissal;
 mod gateway;
 mod http;
-#[doc(hidden)]
-pub mod internal;
 mod json_file;
 mod server;
 mod sessions;
 mod timings;
 mod transport;
 mod upstream;
-#[doc(hidden)]
 pub mod wire;
 
-#[doc(hidden)]
-pub use command_line::run;
+pub use calls::dispatch::METHODS;
+pub use command_line::{check, run, run_with_broker};
 pub use config::ProxyConfig;
-pub use server::{Proxy, Running, StartError};
-#[doc(hidden)]
+pub use json_file::JsonFile;
+pub use server::{Host, Proxy, Running, StartError};
+pub use timings::Timings;
+pub use transport::executor::{CallExecutor, run_with_calls};
 pub use wire::status::code;

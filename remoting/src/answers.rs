@@ -321,7 +321,7 @@ fn push_command(
     }
     answer.opaque = to.opaque;
     answer.serialize = to.serialize;
-    answer.flag = minimq_protocol::command::FLAG_RESPONSE;
+    answer.flag = minimq_protocol::wire::command::FLAG_RESPONSE;
     let limit = connection.limits().max_frame_len;
     let before = frames.len();
     let len = frames.push_with_slices(&answer, body);

@@ -9,12 +9,12 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use minimq_protocol::Command;
-use minimq_protocol::code::request;
-use minimq_protocol::header::GetMetaDataResponse;
-use minimq_protocol::internal::catalog::map::{
+use minimq_protocol::catalog::map::{
     CatalogHeader, Entry, MAX_COMMAND_BYTES, Proposal, Read, Reason, Refusal, Staging, Status,
     StatusQuery, Step, Update, Version,
 };
+use minimq_protocol::code::request;
+use minimq_protocol::header::GetMetaDataResponse;
 use minimq_protocol::json::{self, FromValue, Limits};
 use parking_lot::Mutex;
 use tokio::time::Instant;

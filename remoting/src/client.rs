@@ -309,23 +309,23 @@ impl Client {
     pub fn connections(&self) -> Vec<Connection> {
         self.inner.registry.connections()
     }
-}
 
-/// Panics if the client already has an opener.
-pub(crate) fn set_opener(client: &Client, opener: impl Opener + 'static) {
-    let is_first = client.inner.opener.set(Box::new(opener)).is_ok();
-    assert!(is_first, "a client has one opener");
-}
+    /// Panics if the client already has an opener.
+    pub fn set_opener(&self, opener: impl Opener + 'static) {
+        let is_first = self.inner.opener.set(Box::new(opener)).is_ok();
+        assert!(is_first, "a self has one opener");
+    }
 
-/// The address under which a connection is pooled. It differs from the socket's peer if the connection goes through a
-/// gateway.
-pub(crate) fn address_of(client: &Client, connection: &Connection) -> Option<Arc<str>> {
-    let mut peers = client.inner.peers.iter();
-    let peer = peers.find(|peer| {
-        peer.live_connection()
-            .is_some_and(|live| live.id() == connection.id())
-    })?;
-    Some(peer.addr.clone())
+    /// The address under which a connection is pooled. It differs from the socket's peer if the connection goes through a
+    /// gateway.
+    pub fn address_of(&self, connection: &Connection) -> Option<Arc<str>> {
+        let mut peers = self.inner.peers.iter();
+        let peer = peers.find(|peer| {
+            peer.live_connection()
+                .is_some_and(|live| live.id() == connection.id())
+        })?;
+        Some(peer.addr.clone())
+    }
 }
 
 impl Peer {

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
-use minimq_protocol::command::{FLAG_ONEWAY, FLAG_RESPONSE};
-use minimq_protocol::internal::gateway::Source;
+use minimq_protocol::gateway::Source;
+use minimq_protocol::wire::command::{FLAG_ONEWAY, FLAG_RESPONSE};
 use minimq_protocol::{Command, Header, SerializeType};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -137,7 +137,7 @@ impl Connection {
     }
 
     /// The peer's address or, if the peer is a trusted gateway, the address of the client behind it. Access control
-    /// needs both addresses, and must use `internal::source_of` instead.
+    /// needs both addresses, and must use [`Self::source`] instead.
     pub fn peer(&self) -> SocketAddr {
         match self.shared.gateway_client.get() {
             Some(client) if client.is_trusted => client.address,
@@ -145,7 +145,8 @@ impl Connection {
         }
     }
 
-    pub(crate) fn source(&self) -> Source {
+    /// Where the requests of this connection come from, for access control.
+    pub fn source(&self) -> Source {
         Source {
             peer: self.shared.params.peer.ip(),
             gateway_client: self

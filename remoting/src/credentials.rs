@@ -1,7 +1,7 @@
 //! [`Credentials`] sign requests for servers with access control.
 
 use minimq_protocol::Command;
-use minimq_protocol::acl_signature::{
+use minimq_protocol::wire::signature::{
     ACCESS_KEY, Proof, SECURITY_TOKEN, SIGNATURE, SigningKey, UNIQUE_KEY_QUERY,
 };
 
@@ -37,13 +37,11 @@ impl Credentials {
     }
 
     /// Signs `content`, to prove to a server that this client knows the secret key. See [`SigningKey::prove`].
-    #[doc(hidden)]
     pub fn prove(&self, content: &[u8]) -> Proof {
         self.key.prove(content)
     }
 
     /// Whether the given keys match these credentials. The secret is compared in constant time.
-    #[doc(hidden)]
     pub fn are(&self, access_key: &str, secret_key: &str) -> bool {
         // The secret itself is not stored, so compare signatures: sign a sample with the given secret, and verify the
         // signature with the stored key.

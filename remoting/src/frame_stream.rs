@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use minimq_protocol::frame::MAX_FRAME_LEN;
+use minimq_protocol::wire::frame::MAX_FRAME_LEN;
 use tokio::io::{AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio_util::io::poll_read_buf;
 

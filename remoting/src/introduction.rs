@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use minimq_protocol::Command;
 use minimq_protocol::code::response;
-use minimq_protocol::internal::gateway::{CERTIFIED_FIELD, CLIENT_FIELD};
+use minimq_protocol::gateway::{CERTIFIED_FIELD, CLIENT_FIELD};
 
 use crate::address::canonical_addr;
 use crate::answers::Answers;

@@ -55,30 +55,22 @@
 //! ```
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod address;
 mod answers;
 mod budget;
 mod buffer_pool;
 mod calls;
 mod catalog_client;
-#[doc(hidden)]
 pub mod client;
-#[doc(hidden)]
 pub mod connection;
 mod credentials;
-#[doc(hidden)]
 pub mod error;
 mod frame_buffer;
 mod frame_stream;
-#[doc(hidden)]
 pub mod grpc_client;
 mod in_memory;
-#[doc(hidden)]
-pub mod internal;
 mod introduction;
 mod latencies;
-#[doc(hidden)]
 pub mod limits;
 mod listener;
 mod local_servers;
@@ -86,36 +78,31 @@ mod loopback_alias;
 mod opener;
 mod reader;
 mod registry;
-#[doc(hidden)]
 pub mod server;
-#[doc(hidden)]
 pub mod service;
+mod shared_outbox;
 mod stream;
 mod task;
-#[doc(hidden)]
 pub mod tls;
 
-#[doc(hidden)]
 pub use answers::{Answers, DeferredAnswers, Responder};
-#[doc(hidden)]
+pub use catalog_client::{CatalogClient, Draft, FixedNameServers, NameServers};
 pub use client::{Client, ClientConfig};
-#[doc(hidden)]
 pub use connection::{Connection, PendingCall, RequestSigner};
 pub use credentials::Credentials;
 pub use error::{CallError, CloseReason, SendError};
-#[doc(hidden)]
 pub use frame_buffer::FrameBuffer;
-#[doc(hidden)]
+pub use frame_stream::{FrameBudget, FrameQueue, FrameStream};
+pub use in_memory::{Dialer, PipeListener, client_in_memory, serve_in_memory};
+pub use introduction::verifies_clients;
 pub use latencies::{CLASS_ENDS_MS, Latencies, Latency, LatencyRow};
-#[doc(hidden)]
 pub use limits::Limits;
-pub use server::ServerHandle;
-#[doc(hidden)]
-pub use server::{Server, ServerConfig, cannot_listen, is_due, listen};
-#[doc(hidden)]
+pub use listener::Listener;
+pub use local_servers::{LocalServer, local_address};
+pub use loopback_alias::{is_loopback_alias, is_machine_name, look_up, own_ip_towards};
+pub use opener::{Attempt, NewConnection, OpenResult, Opener};
+pub use server::{Server, ServerConfig, ServerHandle, cannot_listen, is_due, listen};
 pub use service::{NoServerRequests, ServerRequests, Service};
-#[doc(hidden)]
+pub use shared_outbox::SharedOutbox;
 pub use stream::Stream;
-#[doc(hidden)]
-pub use tls::{ClientAuth, ServerTls, TlsMode};
-pub use tls::{ClientTls, TlsError};
+pub use tls::{ClientAuth, ClientTls, ServerTls, TlsError, TlsMode};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use minimq_protocol::frame::MAX_FRAME_LEN;
+use minimq_protocol::wire::frame::MAX_FRAME_LEN;
 
 /// Upper limits for one connection and for all connections together. The error of a refused operation names the limit
 /// that was exceeded.

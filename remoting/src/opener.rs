@@ -19,7 +19,7 @@ pub trait Opener: Send + Sync {
     fn open<'a>(&'a self, addr: &'a str, attempt: Attempt<'a>) -> BoxFuture<'a, OpenResult>;
 
     /// Whether a server in this process is dialled at the [address on which it
-    /// listens](crate::internal::local_address), instead of the address that it advertises.
+    /// listens](crate::local_address), instead of the address that it advertises.
     fn uses_local_addresses(&self) -> bool;
 }
 

@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use minimq_protocol::FrameError;
-use minimq_protocol::frame::{self, Check};
+use minimq_protocol::wire::frame;
+use minimq_protocol::wire::frame::Check;
 
 use crate::budget::Budgets;
 use crate::buffer_pool;

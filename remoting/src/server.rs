@@ -183,7 +183,6 @@ impl ServerHandle {
     }
 
     /// All open connections.
-    #[doc(hidden)]
     pub fn connections(&self) -> Vec<Connection> {
         self.registry.connections()
     }

@@ -22,22 +22,21 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::{Command, SerializeType, frame};
+use minimq_protocol::wire::frame;
+use minimq_protocol::{Command, SerializeType};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Sleep, timeout};
 use tokio_util::io::poll_read_buf;
 
 use crate::answers::Answers;
-use crate::buffer_pool;
 use crate::connection::Connection;
 use crate::error::{CallError, CloseReason};
 use crate::frame_buffer::{FrameBuffer, MAX_SLICES};
-use crate::introduction;
 use crate::latencies::LatencyRecorder;
 use crate::reader::{BudgetExhausted, Reader};
 use crate::service::Service;
-use crate::stream::set_reset_on_close;
-use crate::stream::{SocketOrPipe, uses_tls};
+use crate::stream::{SocketOrPipe, set_reset_on_close, uses_tls};
+use crate::{buffer_pool, introduction};
 
 /// After reading this many bytes without waiting, the task lets others on its thread run.
 const YIELD_AFTER_BYTES: usize = 512 << 10;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use minimq_protocol::{Command, SerializeType, code::response};
-use minimq_remoting::internal::{Attempt, OpenResult, Opener, set_opener};
+use minimq_protocol::code::response;
+use minimq_protocol::{Command, SerializeType};
 use minimq_remoting::{
-    Answers, CallError, Client, ClientConfig, CloseReason, Connection, Limits, RequestSigner,
-    SendError, ServerRequests,
+    Answers, Attempt, CallError, Client, ClientConfig, CloseReason, Connection, Limits, OpenResult,
+    Opener, RequestSigner, SendError, ServerRequests,
 };
 use minimq_testkit::wait::until_async;
 use parking_lot::Mutex;
@@ -354,10 +354,7 @@ async fn a_call_that_gives_up_while_another_connects_names_the_last_failure() {
         ..Default::default()
     };
     let client = Client::new(config).unwrap();
-    set_opener(
-        &client,
-        FailsAndThenHangs(Mutex::new(Some("the cause".into()))),
-    );
+    client.set_opener(FailsAndThenHangs(Mutex::new(Some("the cause".into()))));
     assert!(client.connect("broker").await.is_err());
     let error = tokio::select! {
         biased;

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use minimq_protocol::Command;
 use minimq_protocol::SerializeType::{Json, Rocketmq};
-use minimq_protocol::frame::MAX_FRAME_LEN;
-use minimq_protocol::{Command, code::response};
+use minimq_protocol::code::response;
+use minimq_protocol::wire::frame::MAX_FRAME_LEN;
 use minimq_remoting::{Answers, CloseReason, Connection, Limits, Server, ServerConfig, Service};
 use minimq_testkit::wait::until_async;
 

@@ -4,8 +4,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use minimq_broker::BrokerConfig;
-use minimq_broker::internal::{BrokerSources, Program, StoreAccess};
+use minimq_broker::{BrokerConfig, BrokerSources, Program, StoreAccess};
 use minimq_common::config::Config;
 use minimq_remoting::address::own_ip;
 

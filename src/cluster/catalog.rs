@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use minimq_broker::broker::Running;
-use minimq_broker::internal::{StoreAccess, membership, until_caught_up};
+use minimq_broker::{Running, StoreAccess};
 use minimq_common::config::Invalid;
-use minimq_protocol::internal::catalog::sets::CatalogMembership;
+use minimq_protocol::catalog::sets::CatalogMembership;
 
 use super::ClusterBuilder;
 use super::broker_keys::BrokerPlan;
@@ -42,7 +41,7 @@ fn failure(reason: impl Into<String>) -> ClusterError {
 pub(super) async fn wait_for_catch_up(brokers: impl IntoIterator<Item = &Running>) {
     let deadline = tokio::time::Instant::now() + CATCH_UP_TIMEOUT;
     for broker in brokers {
-        if tokio::time::timeout_at(deadline, until_caught_up(broker))
+        if tokio::time::timeout_at(deadline, broker.until_caught_up())
             .await
             .is_err()
         {
@@ -122,7 +121,7 @@ impl ClusterBuilder {
         let memberships = Vec::from_iter(
             masters
                 .iter()
-                .map(|master| membership(master).catalog_membership),
+                .map(|master| master.membership().catalog_membership),
         );
         let are_all_members = memberships == vec![CatalogMembership::Member; self.brokers];
         if !is_requested || are_all_members {
@@ -137,7 +136,7 @@ impl ClusterBuilder {
             && memberships == [CatalogMembership::Outside];
         let outcome = if is_restored {
             let set = masters[0].broker.config.get().broker.broker_name.clone();
-            minimq_mqadmin::internal::join_catalog(name_servers, tls, account, &set).await
+            minimq_mqadmin::join_catalog(name_servers, tls, account, &set).await
         } else {
             minimq_mqadmin::init_catalog(name_servers, tls, account).await
         };

@@ -5,11 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use minimq_broker::broker::Running;
-use minimq_broker::internal::{LocalBrokers, StoreAccess, declare_deployment};
-use minimq_broker::{Broker, BrokerConfig};
-use minimq_protocol::internal::health::Deployment;
-use minimq_remoting::internal::LocalServer;
+use minimq_broker::{Broker, BrokerConfig, Environment, LocalBrokers, Running, StoreAccess};
+use minimq_protocol::report::health::Deployment;
+use minimq_remoting::LocalServer;
 
 use super::broker_keys::BrokerPlan;
 use super::catalog::wait_for_catch_up;
@@ -328,10 +326,12 @@ impl ClusterBuilder {
                 tracing::warn!("{warning}");
             }
         }
-        let started = Broker::start_at(config, port, |_recovery_progress| {}).await;
+        let mut environment = Environment::default();
+        environment.preferred_port = port;
+        let started = Broker::start_in(config, environment, |_recovery_progress| {}).await;
         let running = started.map_err(|source| self.broker_start_error(index, source))?;
         // The default deployment tells tools that `minimq` hosts the broker, and that there are no peer nodes.
-        declare_deployment(&running, Deployment::default());
+        running.declare_deployment(Deployment::default());
         roles.local_brokers.add(&running);
         Ok(running)
     }

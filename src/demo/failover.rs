@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use minimq_client::{Client, Filter, Message};
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::MASTER_ID;
 
 use super::seen::{body, consumer_from_beginning, start_recording};
 use super::{check, error_text};

@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use minimq_common::acl::internal::SERVER_ACCOUNTS_FILE;
+use minimq_common::acl::SERVER_ACCOUNTS_FILE;
 use minimq_common::properties_file::append_pair;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair};
 

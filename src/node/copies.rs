@@ -8,9 +8,9 @@ use std::cmp::Ordering;
 use std::time::Duration;
 
 use futures_util::future::select_ok;
-use minimq_broker::internal::Membership;
+use minimq_broker::Membership;
 use minimq_client::Client;
-use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
+use minimq_protocol::report::health::{Impact, Problem, ProblemKind};
 
 use super::roles::Roles;
 use super::settings::Settings;

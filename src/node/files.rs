@@ -14,7 +14,7 @@ pub(super) struct WriteError {
 
 impl WriteError {
     pub(super) fn lacks_space(&self) -> bool {
-        minimq_common::internal::lacks_space(&self.source)
+        minimq_common::atomic_file::lacks_space(&self.source)
     }
 }
 

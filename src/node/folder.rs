@@ -4,9 +4,9 @@
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
-use minimq_broker::internal::USERS_REVISION_FILE;
-use minimq_common::acl::internal::USERS_FILE;
-use minimq_common::internal::create_private_folder;
+use minimq_broker::USERS_REVISION_FILE;
+use minimq_common::acl::USERS_FILE;
+use minimq_common::private_folder::create_private_folder;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 
 use super::files::{Readers, replace_file};

@@ -18,13 +18,12 @@ mod welcome;
 
 use std::time::Instant;
 
-use minimq_common::shutdown::Shutdown;
-use minimq_common::{logging, program, ready};
-
 use certificate::Certificate;
 use folder::NodeFolder;
 pub(crate) use folder::refuse_folder_of_node;
 use key::ClusterKey;
+use minimq_common::shutdown::Shutdown;
+use minimq_common::{logging, program, ready};
 pub(crate) use options::NodeCommand;
 use options::{NodeAction, Options};
 use peer_checks::PeerChecker;
@@ -85,7 +84,7 @@ async fn serve(options: &Options) -> Result<(), String> {
 
     let mut certificate = Certificate::install(&settings).map_err(|error| error.to_string())?;
     let peer_checker = PeerChecker::new(&settings)?;
-    let advertised = minimq_broker::internal::access_address(&config.get());
+    let advertised = config.get().access_address();
     peer_checker
         .warn_of_address_conflict(advertised.as_deref())
         .await;

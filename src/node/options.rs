@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use minimq_broker::BrokerConfig;
+use minimq_common::access_address::AccessAddress;
 use minimq_common::config::find_key;
-use minimq_common::internal::AccessAddress;
-use minimq_protocol::internal::gateway::ACCESS_ADDRESS;
+use minimq_protocol::gateway::ACCESS_ADDRESS;
 
 use super::key::RotationStep;
 use super::peers::{MAX_PORT, PeerList};

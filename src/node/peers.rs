@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use minimq_common::ready;
-use minimq_namesrv::internal::MAX_PEERS;
+use minimq_namesrv::MAX_PEERS;
 use minimq_remoting::address::reserve;
-use minimq_remoting::internal::{is_machine_name, look_up, own_ip_towards};
+use minimq_remoting::{is_machine_name, look_up, own_ip_towards};
 
 use super::options::Options;
 use crate::defaults::broker_name;
@@ -33,7 +33,7 @@ impl FromStr for PeerList {
     type Err = String;
 
     fn from_str(list: &str) -> Result<Self, String> {
-        let parts = minimq_protocol::internal::address_list(list);
+        let parts = minimq_protocol::text::address_list(list);
         let peers: Vec<ListedPeer> = parts.map(str::parse).collect::<Result<_, _>>()?;
         match peers.is_empty() {
             true => Err("name the machines, as in mq1,mq2,mq3".to_owned()),

@@ -5,13 +5,12 @@ use std::convert::Infallible;
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
-use minimq_broker::broker::Running;
-use minimq_broker::internal::{Membership, health, membership};
+use minimq_broker::{Membership, Running};
 use minimq_common::ready;
 use minimq_mqadmin::Console;
-use minimq_protocol::internal::health::{DismissalCause, Impact, ProblemKind, ProblemList};
-use minimq_protocol::internal::standby::FENCED;
 use minimq_protocol::name::AUTO_CREATE_TOPIC;
+use minimq_protocol::replication::standby::FENCED;
+use minimq_protocol::report::health::{DismissalCause, Impact, ProblemKind, ProblemList};
 
 use super::copies::CopiesAdjuster;
 use super::roles::Roles;
@@ -81,7 +80,7 @@ impl<'s> ReadinessMonitor<'s> {
     }
 
     async fn check_once(&mut self, roles: &Roles<'_>, broker: &Running) {
-        let member = membership(broker);
+        let member = broker.membership();
         let mut member_problems = self.membership_problems(roles, &member);
         member_problems.extend(self.copies_adjuster.adjust(roles, &member).await.err());
         let mut problems = member_problems.clone();
@@ -108,7 +107,7 @@ impl<'s> ReadinessMonitor<'s> {
             let mut by_priority = member_problems
                 .problems
                 .into_iter()
-                .chain(health(broker).problems);
+                .chain(broker.health().problems);
             match by_priority.find(|problem| problem.impact == Impact::NotReady) {
                 Some(problem) => self.announce_if_persistent(problem.reason),
                 None => self.on_first_ready(roles, &member).await,
@@ -209,7 +208,7 @@ impl<'s> ReadinessMonitor<'s> {
 async fn watch_isolation(roles: &Roles<'_>) -> Infallible {
     let mut last_in_touch = Instant::now();
     loop {
-        let member = roles.broker.as_ref().map(membership);
+        let member = roles.broker.as_ref().map(Running::membership);
         if member.is_some_and(|member| member.is_in_touch) {
             last_in_touch = Instant::now();
         }

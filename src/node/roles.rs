@@ -5,11 +5,10 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_broker::BrokerConfig;
-use minimq_broker::internal::{LocalBrokers, declare_deployment, start_in_node};
+use minimq_broker::{Broker, BrokerConfig, Environment, LocalBrokers};
 use minimq_common::config::{Config, Origin};
-use minimq_namesrv::internal::Ending;
-use minimq_protocol::internal::health::{DismissalCause, Impact, ProblemKind, ProblemList};
+use minimq_namesrv::Ending;
+use minimq_protocol::report::health::{DismissalCause, Impact, ProblemKind, ProblemList};
 use tokio::sync::watch;
 
 use super::options::Options;
@@ -71,7 +70,7 @@ pub(super) struct Roles<'s> {
     /// The broker's configuration at the node's start, from which the other roles' configurations are derived.
     broker_config: Arc<BrokerConfig>,
     pub(super) name_server: Option<minimq_namesrv::Running>,
-    pub(super) broker: Option<minimq_broker::broker::Running>,
+    pub(super) broker: Option<minimq_broker::Running>,
     filter_server: Option<filter_servers::Running>,
     proxy: Option<proxy::Running>,
     /// Lets the proxy reach this node's broker without a socket.
@@ -156,9 +155,12 @@ impl<'s> Roles<'s> {
 
     async fn start_broker(&mut self, config: Config<BrokerConfig>) -> Result<(), String> {
         let proxy = self.proxy.as_ref().map(proxy::Running::monitored);
-        let started = start_in_node(config, self.problems.subscribe(), proxy).await;
+        let mut environment = Environment::default();
+        environment.node_problems = Some(self.problems.subscribe());
+        let started = Broker::start_in(config, environment, |_recovery_progress| {}).await;
         let running = started.map_err(|error| format!("the broker does not start: {error}"))?;
-        declare_deployment(&running, self.settings.deployment(&self.broker_config));
+        running.watch_proxy(proxy);
+        running.declare_deployment(self.settings.deployment(&self.broker_config));
         self.local_brokers.add(&running);
         self.broker = Some(running);
         self.apply_min_in_sync_replicas();
@@ -184,7 +186,7 @@ impl<'s> Roles<'s> {
     /// While there is a cause, the proxy ends its clients' connections, so that they move to other nodes.
     pub(super) fn dismiss_clients(&self, cause: Option<DismissalCause>) {
         if let Some(proxy) = &self.proxy {
-            crate::proxy::dismiss_clients(proxy, cause);
+            proxy.dismiss_clients(cause);
         }
     }
 

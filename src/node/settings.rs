@@ -5,12 +5,11 @@
 
 use std::net::SocketAddr;
 
-use minimq_broker::BrokerConfig;
-use minimq_broker::internal::{BrokerSources, Program, StoreAccess};
+use minimq_broker::{BrokerConfig, BrokerSources, Program, StoreAccess};
 use minimq_client::{ClientTls, Credentials};
 use minimq_common::config::{Config, Section, Sources};
-use minimq_namesrv::internal::InNode;
-use minimq_protocol::internal::health::{Deployment, PeerAddresses, ProblemList};
+use minimq_namesrv::InNode;
+use minimq_protocol::report::health::{Deployment, PeerAddresses, ProblemList};
 use minimq_remoting::address::own_ip;
 use tokio::sync::watch;
 

@@ -3,11 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use minimq_broker::internal::Membership;
-use minimq_client::Client;
-use minimq_client::internal::builder_inside_server;
+use minimq_broker::Membership;
+use minimq_client::{Client, ClientBuilder};
 use minimq_protocol::body::UserInfo;
-use minimq_protocol::internal::catalog::sets::CatalogMembership;
+use minimq_protocol::catalog::sets::CatalogMembership;
 
 use super::key::{ADMIN, ClusterKey};
 use super::roles::Roles;
@@ -180,7 +179,7 @@ impl<'s> Setup<'s> {
 }
 
 pub(super) async fn connect(settings: &Settings<'_>) -> minimq_client::Result<Client> {
-    let mut builder = builder_inside_server()
+    let mut builder = ClientBuilder::inside_server()
         .name_servers(settings.topology.name_server_list())
         .tls(settings.client_tls());
     if let Some(account) = settings.account() {

@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use minimq_common::internal::{TicksGuard, blocking_ticks};
 use minimq_common::ready;
+use minimq_common::ticks::{TicksGuard, blocking_ticks};
 
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(10);
 

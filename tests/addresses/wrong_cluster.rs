@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use minimq_client::internal::WRONG_BROKER;
-use minimq_client::{Client, Message, Producer};
+use minimq_client::{Client, Message, Producer, WRONG_BROKER};
 use minimq_protocol::Command;
-use minimq_protocol::internal::fingerprint::FINGERPRINTS_FIELD;
+use minimq_protocol::header::fingerprint::FINGERPRINTS_FIELD;
 use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
 use minimq_test_servers::LocalCluster;
 use minimq_testkit::ports;

@@ -1,11 +1,10 @@
 //! What the other commands and the console do in a cluster that has a catalog.
 
-use minimq_client::internal::catalog_client;
 use minimq_protocol::Command;
+use minimq_protocol::catalog::content::{Content, Edits};
+use minimq_protocol::catalog::entries::{SetEntry, SetState};
+use minimq_protocol::catalog::map::Read;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::catalog::content::{Content, Edits};
-use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
-use minimq_protocol::internal::catalog::map::Read;
 
 use super::joining::{assert_says, send_one, setting, stored_messages};
 use crate::console::scene::{Console, text_of};
@@ -226,7 +225,7 @@ fn sets_that_serve_without_a_change_are_named() {
 /// Skips the waits of `broker drain` and `broker retire`.
 async fn set_state(cluster: &TestCluster, set: &str, state: SetState) {
     let client = cluster.client().await;
-    let catalog = catalog_client(&client.admin(), "DefaultCluster");
+    let catalog = client.admin().catalog_client("DefaultCluster");
     let mut content = Content::default();
     content.update(catalog.read(&Read::default()).await.unwrap());
     let mut edits = Edits::default();

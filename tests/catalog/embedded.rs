@@ -5,9 +5,9 @@ use std::process::Command as Process;
 
 use minimq::{ClusterBuilder, Data, Role};
 use minimq_protocol::Command;
+use minimq_protocol::catalog::map::{Reason, Refusal};
+use minimq_protocol::catalog::sets::{CatalogMembership, MembershipReport};
 use minimq_protocol::code::request;
-use minimq_protocol::internal::catalog::map::{Reason, Refusal};
-use minimq_protocol::internal::catalog::sets::{CatalogMembership, MembershipReport};
 use minimq_remoting::{Credentials, RequestSigner};
 use minimq_testkit::Program;
 use serde_json::json;

@@ -3,7 +3,7 @@
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{PullMessageRequest, SendMessageRequest, SendMessageRequestV2};
-use minimq_protocol::sys_flag::pull::SUBSCRIPTION;
+use minimq_protocol::message::sys_flag::pull::SUBSCRIPTION;
 
 use crate::broker_process::Wire;
 use crate::mqadmin::support::WAIT;

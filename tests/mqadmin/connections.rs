@@ -116,7 +116,7 @@ fn start_holding_broker(waiting: &Arc<Waiting>, wanted: usize) -> String {
             let (mut stream, waiting) = (stream.unwrap(), waiting.clone());
             thread::spawn(move || {
                 while let Some(frame) = frame(&mut stream) {
-                    let request = minimq_protocol::frame::parse(Bytes::from(frame)).unwrap();
+                    let request = minimq_protocol::wire::frame::parse(Bytes::from(frame)).unwrap();
                     // These come from the real broker, not from the tool.
                     if matches!(
                         request.code,
@@ -259,7 +259,7 @@ fn a_reset_for_cpp_clients_reaches_them_as_an_array() {
     let heartbeat = Command::request(request::HEART_BEAT).with_body(body.to_owned());
     member.write_all(&heartbeat.to_frame()).unwrap();
     let mut received = std::iter::from_fn(|| frame(&mut member))
-        .map(|frame| minimq_protocol::frame::parse(Bytes::from(frame)).unwrap());
+        .map(|frame| minimq_protocol::wire::frame::parse(Bytes::from(frame)).unwrap());
     assert!(received.any(|answer| answer.code == response::SUCCESS));
     lab.ok("resetOffsetByTime -g G -t T -s now -c");
     let reset = received

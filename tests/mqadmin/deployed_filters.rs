@@ -7,9 +7,9 @@ use minimq_client::MessageQueue;
 use minimq_protocol::Command;
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::filter::verdicts::{DRY_RUN, KEPT};
 use minimq_protocol::header::PullMessageRequest;
-use minimq_protocol::internal::verdicts::{DRY_RUN, KEPT};
-use minimq_protocol::sys_flag::pull::SUBSCRIPTION;
+use minimq_protocol::message::sys_flag::pull::SUBSCRIPTION;
 use minimq_remoting::{Credentials, RequestSigner};
 use serde_json::json;
 

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use minimq_client::{Delivery, Filter, Outcome, StartFrom};
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::filter::verdicts::STILL_COMPILING;
 use minimq_protocol::header::JUDGES;
-use minimq_protocol::internal::verdicts::STILL_COMPILING;
 use minimq_remoting::{Answers, Client, ClientConfig, ServerRequests};
 use parking_lot::Mutex;
 

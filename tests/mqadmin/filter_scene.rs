@@ -5,7 +5,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{PullMessageRequest, PullMessageResponse};
 use minimq_protocol::message::split_records;
-use minimq_protocol::sys_flag::pull::SUBSCRIPTION;
+use minimq_protocol::message::sys_flag::pull::SUBSCRIPTION;
 
 use super::support::{Lab, WAIT, runtime};
 

@@ -5,7 +5,7 @@ use std::io::Write;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::PullMessageRequest;
-use minimq_protocol::sys_flag::pull::{CLASS_FILTER, SUBSCRIPTION};
+use minimq_protocol::message::sys_flag::pull::{CLASS_FILTER, SUBSCRIPTION};
 use minimq_remoting::{Client, ClientConfig};
 use minimq_test_servers::{LocalBroker, name_server};
 use minimq_testkit::{Keys, Mount, ports, skip};

@@ -46,8 +46,6 @@ const MODULES: &[&str] = &[
     "commands/nouns",
     "console",
     "no_console",
-    "internal",
-    "compat",
     "cli/command_list",
     "cli/dispatch",
     "cli/help",

@@ -6,12 +6,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use minimq_protocol::Command;
+use minimq_protocol::catalog::map::*;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::catalog::map::*;
-use minimq_remoting::internal::{CatalogClient, FixedNameServers};
 use minimq_remoting::{
-    Answers, Client, ClientConfig, Connection, Credentials, Server, ServerConfig, ServerHandle,
-    Service,
+    Answers, CatalogClient, Client, ClientConfig, Connection, Credentials, FixedNameServers,
+    Server, ServerConfig, ServerHandle, Service,
 };
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};

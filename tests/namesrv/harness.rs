@@ -8,13 +8,14 @@ use std::process::Command as Process;
 use std::time::Duration;
 
 use bytes::Bytes;
+use minimq_protocol::Command;
 use minimq_protocol::body::{
     DataVersion, Flavour, RegisterBrokerBody, TopicConfig, TopicConfigWrapper, TopicRouteData,
 };
 use minimq_protocol::code::{request, response};
-use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::{GetRouteInfoRequest, RegisterBrokerRequest};
-use minimq_protocol::{Command, frame};
+use minimq_protocol::message::crc::body_crc;
+use minimq_protocol::wire::frame;
 use minimq_testkit::Program;
 use minimq_testkit::wait::Within;
 use tempfile::TempDir;

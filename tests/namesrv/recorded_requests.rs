@@ -13,9 +13,10 @@ use minimq_protocol::body::{
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::RegisterBrokerRequest;
 use minimq_protocol::json::{Value, read};
-use minimq_protocol::sys_flag::topic::{UNIT, UNIT_SUB};
-use minimq_protocol::version::{V4_2_0_SNAPSHOT, V4_9_8};
-use minimq_protocol::{Command, SerializeType, frame};
+use minimq_protocol::message::sys_flag::topic::{UNIT, UNIT_SUB};
+use minimq_protocol::wire::frame;
+use minimq_protocol::wire::version::{V4_2_0_SNAPSHOT, V4_9_8};
+use minimq_protocol::{Command, SerializeType};
 use serde_json::Value as Index;
 
 use super::harness::{Broker, NameServer, Peer, golden, with_fields};

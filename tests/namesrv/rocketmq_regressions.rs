@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use minimq_protocol::body::{DataVersion, Flavour, TopicList};
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::READ_WRITE;
-use minimq_protocol::internal::gateway::{CLIENT_FIELD, OPEN_ACCESS_FIELD};
-use minimq_protocol::version::V3_0_11;
+use minimq_protocol::gateway::{CLIENT_FIELD, OPEN_ACCESS_FIELD};
+use minimq_protocol::perm::READ_WRITE;
+use minimq_protocol::wire::version::V3_0_11;
 use minimq_protocol::{Command, SerializeType, perm};
 
 use super::harness::{

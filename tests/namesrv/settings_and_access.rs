@@ -1,9 +1,9 @@
 //! Data on disk and the permission to change it: settings, KV configuration, access control.
 
 use minimq_protocol::Command;
-use minimq_protocol::acl_signature::{ACCESS_KEY, SIGNATURE, SigningKey};
 use minimq_protocol::body::KvTable;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::wire::signature::{ACCESS_KEY, SIGNATURE, SigningKey};
 
 use super::harness::{
     Broker, DELETE_KV_CONFIG_BY_VALUE, GET_KV_CONFIG_BY_VALUE, NameServer, Peer, with_fields,

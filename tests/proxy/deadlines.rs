@@ -8,7 +8,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::POLLING_TIMEOUT;
 use minimq_protocol::refusal::{self, RefusalKind};
-use minimq_proxy::internal::{self, Timings};
+use minimq_proxy::{Host, Proxy, Timings};
 use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
 use minimq_testkit::Keys;
 use serde_json::json;
@@ -69,7 +69,7 @@ async fn a_receive_asks_no_further_broker_close_to_its_deadline() {
         ..Timings::default()
     };
     let keys = Keys::proxy().set("namesrvAddr", server.local_addr());
-    let proxy = internal::start(&keys.config(), timings).unwrap();
+    let proxy = Proxy::start_embedded(&keys.config(), timings, &Host::default()).unwrap();
     let sdk = Sdk::connect(&proxy.local_addr().to_string(), "one").await;
     for (deadline, polls) in [("1000S", BROKERS.len()), ("99S", 1)] {
         sdk.with("grpc-timeout", deadline)
@@ -98,7 +98,7 @@ async fn a_receive_is_empty_only_when_no_broker_is_searching() {
         ..Timings::default()
     };
     let keys = Keys::proxy().set("namesrvAddr", server.local_addr());
-    let proxy = internal::start(&keys.config(), timings).unwrap();
+    let proxy = Proxy::start_embedded(&keys.config(), timings, &Host::default()).unwrap();
     let sdk = Sdk::connect(&proxy.local_addr().to_string(), "one").await;
     sdk.with("grpc-timeout", "60S")
         .gets_nothing(&receive_request("G", "T"))
@@ -117,7 +117,7 @@ async fn a_route_is_fetched_again_while_no_call_uses_it() {
         ..Timings::default()
     };
     let keys = Keys::proxy().set("namesrvAddr", server.local_addr());
-    let proxy = internal::start(&keys.config(), timings).unwrap();
+    let proxy = Proxy::start_embedded(&keys.config(), timings, &Host::default()).unwrap();
     let sdk = Sdk::connect(&proxy.local_addr().to_string(), "one").await;
     sdk.route("T").await;
     cluster.routes.store(0, Ordering::Relaxed);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use minimq::{ClusterBuilder, Ports, Role};
 use minimq_proxy::code::*;
-use minimq_proxy::internal::{self, Timings};
+use minimq_proxy::{Host, Proxy, Timings};
 use minimq_remoting::address::reserve;
 use minimq_test_servers::{LocalBroker, LocalCluster};
 use minimq_testkit::{Keys, Program, ports};
@@ -277,7 +277,8 @@ async fn a_proxy_that_reaches_only_some_masters_serves_and_says_so() {
         report_interval: often,
         ..Timings::default()
     };
-    let proxy = internal::start(&named(Keys::proxy()).config(), timings).unwrap();
+    let proxy =
+        Proxy::start_embedded(&named(Keys::proxy()).config(), timings, &Host::default()).unwrap();
     let finding = format!("does not reach the master at {OUTSIDE}");
     let is_found = || {
         finish(tool().args(["clusterDiagnose", "-n", name_server]))

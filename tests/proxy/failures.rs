@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq::Role;
-use minimq_proxy::Proxy;
 use minimq_proxy::code::*;
-use minimq_proxy::internal::Timings;
 use minimq_proxy::wire::{COMMIT, message_type};
+use minimq_proxy::{Proxy, Timings};
 use minimq_store::io::SimulatedDisk;
 use minimq_test_servers::{LocalBroker, name_server};
 use minimq_testkit::Keys;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use minimq_client::Client;
-use minimq_proxy::internal::{self, Timings};
+use minimq_proxy::{Host, Proxy, Timings};
 use minimq_testkit::Keys;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -818,7 +818,7 @@ async fn a_busy_client_is_registered_again() {
         ..Timings::default()
     };
     let keys = Keys::proxy().set("namesrvAddr", lab.name_server());
-    let proxy = internal::start(&keys.config(), timings).unwrap();
+    let proxy = Proxy::start_embedded(&keys.config(), timings, &Host::default()).unwrap();
     let http = Http::at(&proxy.local_addr().to_string());
     http.post("T/messages", "x").await.ok();
 

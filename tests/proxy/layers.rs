@@ -89,7 +89,6 @@ const ORDER: Order = Order(&[
     "server",
     "json_file",
     "command_line",
-    "internal",
 ]);
 
 #[test]

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use minimq_proxy::code;
-use minimq_proxy::internal::{self, Timings};
+use minimq_proxy::{Host, Proxy, Timings, code};
 use minimq_testkit::Keys;
 
 use super::WAIT;
@@ -21,7 +20,7 @@ fn message_groups_wait_for_a_lost_set_until_it_is_retired() {
         ..Timings::default()
     };
     let keys = Keys::proxy().set("namesrvAddr", cluster.name_servers());
-    let proxy = internal::start(&keys.config(), timings).unwrap();
+    let proxy = Proxy::start_embedded(&keys.config(), timings, &Host::default()).unwrap();
     let sdk = runtime.block_on(Sdk::connect(&proxy.local_addr().to_string(), "one"));
     let takes_all_groups = || {
         (0..16).all(|group| {

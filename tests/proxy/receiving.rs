@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{PullMessageRequest, SendMessageRequest};
-use minimq_protocol::sys_flag::message::COMPRESSED;
+use minimq_protocol::message::sys_flag::message::COMPRESSED;
 use minimq_proxy::code::*;
 use minimq_proxy::wire::*;
 use prost::Message as _;
@@ -390,7 +390,7 @@ async fn a_body_that_cannot_be_unpacked_becomes_a_dead_letter_with_the_reason() 
         consumer_group: "Reader",
         topic: "%DLQ%G",
         max_msg_nums: 1,
-        sys_flag: minimq_protocol::sys_flag::pull::SUBSCRIPTION,
+        sys_flag: minimq_protocol::message::sys_flag::pull::SUBSCRIPTION,
         subscription: Some("*"),
         ..Default::default()
     };
@@ -422,8 +422,13 @@ async fn tools_show_sdk_clients_with_language_and_version_while_they_live() {
     );
     #[cfg(feature = "console")]
     {
-        let console =
-            minimq_mqadmin::Console::start_with(lab.name_server(), 0, Vec::new()).unwrap();
+        let console = minimq_mqadmin::Console::start(
+            lab.name_server(),
+            ([127, 0, 0, 1], 0).into(),
+            Vec::new(),
+            false,
+        )
+        .unwrap();
         let page = ureq::get(format!(
             "{}/group?name=G",
             console.address().trim_end_matches('/')

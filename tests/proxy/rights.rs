@@ -1,7 +1,7 @@
 //! What clients get and keep that have no right, or have lost it.
 
+use minimq_proxy::METHODS;
 use minimq_proxy::code::*;
-use minimq_proxy::internal::METHODS;
 use minimq_proxy::wire::*;
 
 use super::sdk::*;

@@ -6,7 +6,7 @@ use base64::Engine;
 use bytes::{Buf, Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
-use minimq_protocol::acl_signature::SigningKey;
+use minimq_protocol::wire::signature::SigningKey;
 use minimq_proxy::code;
 use minimq_proxy::wire::*;
 use prost::Message as _;

@@ -4,8 +4,8 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use minimq_proxy::code::BAD_REQUEST;
-use minimq_proxy::internal::{self, Timings};
 use minimq_proxy::wire::Outcome;
+use minimq_proxy::{Host, Proxy, Timings};
 use minimq_testkit::layers::SourceTree;
 use minimq_testkit::{Keys, wait};
 use tokio::io::AsyncReadExt;
@@ -17,7 +17,7 @@ use super::sdk::{Sdk, is};
 pub(super) fn proxy_with_silent_name_server(timings: Timings) -> (String, TcpListener) {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let keys = Keys::proxy().set("namesrvAddr", silent.local_addr().unwrap());
-    let proxy = internal::start(&keys.config(), timings).unwrap();
+    let proxy = Proxy::start_embedded(&keys.config(), timings, &Host::default()).unwrap();
     (proxy.local_addr().to_string(), silent)
 }
 

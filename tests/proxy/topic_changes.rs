@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use minimq_protocol::perm::{READ, WRITE};
 use minimq_proxy::code::*;
-use minimq_proxy::internal::{self, Timings};
 use minimq_proxy::wire::*;
+use minimq_proxy::{Host, Proxy, Timings};
 use minimq_test_servers::LocalBroker;
 use minimq_testkit::Keys;
 
@@ -24,7 +24,7 @@ async fn through_proxy(lab: &Lab, keys: &[&str]) -> Sdk {
     let keys = Keys::proxy()
         .set("namesrvAddr", lab.name_server())
         .with(keys);
-    let proxy = internal::start(&keys.config(), timings).unwrap();
+    let proxy = Proxy::start_embedded(&keys.config(), timings, &Host::default()).unwrap();
     Sdk::connect(&proxy.local_addr().to_string(), "one").await
 }
 

@@ -6,9 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use minimq_client::{Client, Error, Message, Outcome, Producer, PushConsumer, StartFrom};
-use minimq_protocol::message_id::OffsetId;
-use minimq_testkit::Ledger;
-use minimq_testkit::Program;
+use minimq_protocol::message::id::OffsetId;
+use minimq_testkit::{Ledger, Program};
 use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinHandle;

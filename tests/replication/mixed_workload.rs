@@ -13,8 +13,8 @@ use minimq_protocol::header::{
     CreateTopicRequest, EndTransactionRequest, PullMessageRequest, SendMessageRequest,
     TRANSACTION_COMMIT,
 };
+use minimq_protocol::message::id::OffsetId;
 use minimq_protocol::message::split_records;
-use minimq_protocol::message_id::OffsetId;
 use minimq_protocol::perm::{READ, WRITE};
 use minimq_protocol::refusal::RefusalKind;
 use minimq_remoting::{Client, ClientConfig};
@@ -95,7 +95,7 @@ impl Caller {
                 topic,
                 queue_offset,
                 max_msg_nums: 32,
-                sys_flag: minimq_protocol::sys_flag::pull::SUBSCRIPTION,
+                sys_flag: minimq_protocol::message::sys_flag::pull::SUBSCRIPTION,
                 subscription: Some("*"),
                 ..PullMessageRequest::default()
             };

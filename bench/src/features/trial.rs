@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use minimq_protocol::compression;
+use minimq_protocol::message::compression;
 
 use crate::access::{Access, run_to_end};
 use crate::bodies::{BUCKETS, Bodies};

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use minimq_protocol::Command;
+use minimq_protocol::catalog::sets::MembershipReport;
 use minimq_protocol::code::request;
-use minimq_protocol::internal::catalog::sets::MembershipReport;
 
 use super::cluster::{Cluster, SET};
 use super::launch::{Launcher, Syncs};

@@ -1,6 +1,6 @@
 //! Changes of a broker's copy of the catalog, and their encoding.
 
-use minimq_protocol::internal::catalog::map::{Entry, Opaque, Version};
+use minimq_protocol::catalog::map::{Entry, Opaque, Version};
 
 use crate::change::{Decoder, Encoder};
 

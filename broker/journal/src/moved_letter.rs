@@ -1,8 +1,8 @@
 //! What is stored when a dead letter is moved to the end of its queue, so that its old log file can be deleted.
 
 use minimq_protocol::message::MessageView;
-use minimq_protocol::message_id::OffsetId;
-use minimq_protocol::properties::PropertiesBuf;
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::message::properties::PropertiesBuf;
 
 use crate::change::Change;
 use crate::origin::Origin;

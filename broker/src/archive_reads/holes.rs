@@ -8,11 +8,10 @@ use std::io;
 use std::sync::Arc;
 
 use minimq_archive::{Block, Gap, QueueRange, Topic};
-use minimq_store::internal::Archive;
-
-use crate::state::ArchivedTopic;
+use minimq_store::read::archived::Archive;
 
 use super::ArchiveReads;
+use crate::state::ArchivedTopic;
 
 /// A position in a queue: either a known hole, or a position to be checked for one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,19 +13,18 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+pub(crate) use holes::Hole;
 use minimq_archive::{Block, Entry, Reader, ReaderStats, Segment, SpillSpace, Storage, Topic};
-use minimq_store::internal::{Archive, ArchivedRecord, free_log_bytes};
+use minimq_store::read::archived::{Archive, ArchivedRecord};
 use minimq_store::{Blocking, GetRequest, ReadError, Store, StoreError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use waits::BlockingReads;
+pub(crate) use waits::archive_timeout_error;
 
 use crate::base::Mutex;
 use crate::config::BrokerConfig;
 use crate::state::{ArchiveTable, LowWatermarks, Tables};
-
-pub(crate) use holes::Hole;
-use waits::BlockingReads;
-pub(crate) use waits::archive_timeout_error;
 
 /// How long a caller waits for a read. The read goes on afterwards, so the next attempt finds its result in the cache.
 pub(crate) const ARCHIVE_READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,7 +57,7 @@ impl ArchiveReads {
         let free_bytes = move || {
             store
                 .upgrade()
-                .map_or(0, |store| free_log_bytes(&store).max(0) as u64)
+                .map_or(0, |store| store.free_log_bytes().max(0) as u64)
         };
         let space = SpillSpace {
             folder: config.store.store_path_root_dir.clone(),

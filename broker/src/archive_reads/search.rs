@@ -8,12 +8,11 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use minimq_archive::{KeyQuery, Topic};
 use minimq_protocol::MessageView;
-use minimq_store::internal::Archive;
+use minimq_store::read::archived::Archive;
 use minimq_store::{ReadError, Store, StoreError};
 
-use crate::log::records::message_at;
-
 use super::{ARCHIVE_READ_TIMEOUT, ArchiveReads};
+use crate::log::records::message_at;
 
 /// Just below the 15 s for which the Java client waits for a query by key.
 const KEY_QUERY_TIMEOUT: Duration = Duration::from_secs(14);

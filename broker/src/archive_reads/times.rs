@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
-use minimq_store::internal::{Archive, TieredQueue};
+use minimq_store::read::archived::Archive;
 use minimq_store::{Store, StoreError};
 
-use crate::base::boot_time;
-
 use super::ArchiveReads;
+use crate::base::boot_time;
 
 /// Total time that statistics may wait for the archive in each [`PERIOD`]. Admin tools time out after 3 s.
 const MAX_WAIT_PER_PERIOD: Duration = Duration::from_secs(1);
@@ -39,7 +38,9 @@ impl ArchiveReads {
         queue_id: i32,
         offset: i64,
     ) -> Option<i64> {
-        let local = TieredQueue::of(store, topic, queue_id)
+        let local = store
+            .reader()
+            .tiered_queue(topic, queue_id)
             .local_time(offset)
             .ok()?;
         local.or_else(|| self.estimate(topic, queue_id, offset))
@@ -53,7 +54,11 @@ impl ArchiveReads {
         queue_id: i32,
         offset: i64,
     ) -> Result<Option<i64>, StoreError> {
-        if let Some(local) = TieredQueue::of(store, topic, queue_id).local_time(offset)? {
+        if let Some(local) = store
+            .reader()
+            .tiered_queue(topic, queue_id)
+            .local_time(offset)?
+        {
             return Ok(Some(local));
         }
         let estimate = self.estimate(topic, queue_id, offset);

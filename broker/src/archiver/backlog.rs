@@ -7,7 +7,8 @@ use std::sync::Arc;
 use minimq_archive::QueueRange;
 use minimq_protocol::message::RecordRef;
 use minimq_store::consume_queue::ConsumeQueue;
-use minimq_store::internal::{Archive, QueueCursor};
+use minimq_store::read::archived::Archive;
+use minimq_store::read::cursor::QueueCursor;
 use minimq_store::{PhysicalOffset, StoreError};
 
 use super::Archiver;

@@ -7,12 +7,11 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use minimq_archive::{QueueRange, Segment, SegmentWriter};
-use minimq_store::internal::{QueueCursor, sparse_records};
+use minimq_store::read::cursor::QueueCursor;
 use minimq_store::{PhysicalOffset, StoreError};
 
-use crate::base::Refusal;
-
 use super::Archiver;
+use crate::base::Refusal;
 
 /// Maximum records in one read. A record is a slice of a larger read buffer, and keeps that buffer in memory.
 const MAX_RECORDS_PER_READ: usize = 256;
@@ -201,7 +200,7 @@ impl Archiver {
                 bytes += length;
             }
             remaining_bytes = remaining_bytes.saturating_sub(bytes);
-            let records = sparse_records(&self.store, &locations)?;
+            let records = self.store.reader().sparse_records(&locations)?;
             for ((record, (index, offset)), (at, _)) in
                 records.into_iter().zip(queue_positions).zip(locations)
             {

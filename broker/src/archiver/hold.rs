@@ -8,15 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::name;
-use minimq_store::internal;
 use tokio::time::Instant;
-
-use crate::base::Refusal;
-use crate::config::WhenDiskFull;
-use crate::state::{ArchiveEdit, ChangeCursor, archive_retention_hours, topic_retention_hours};
 
 use super::losses::{count_offsets, loss_edits};
 use super::{Archiver, write_edits};
+use crate::base::Refusal;
+use crate::config::WhenDiskFull;
+use crate::state::{ArchiveEdit, ChangeCursor, archive_retention_hours, topic_retention_hours};
 
 /// The delay after a backlog scan is the scan's duration times this factor. That bounds the share of time spent
 /// scanning, even with thousands of topics.
@@ -295,8 +293,7 @@ impl Archiver {
         // and the next one would be dropped although there is room again.
         let oldest_file_end = log.next_file_start(log.min_offset()).get();
         let is_full = || {
-            self.store.cleaner().check_disks().immediately
-                || internal::no_space_reason(&self.store).is_some()
+            self.store.cleaner().check_disks().immediately || self.store.no_space_reason().is_some()
         };
         if self.problem().is_none()
             || self.log.local_deletion_offset() < Some(oldest_file_end)

@@ -6,14 +6,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use minimq_archive::{Description, Losses, QueueRange, Segment, TopicManifest};
-use minimq_store::internal::{Archive, TieredQueue};
-
-use crate::archive_reads::Hole;
-use crate::base::Refusal;
-use crate::state::{ArchiveEdit, ArchivedTopic};
+use minimq_store::read::archived::Archive;
 
 use super::relist::{QueueRanges, unlist_edits};
 use super::{Archiver, MAX_CONCURRENT_INDEX_READS, SHORT_TIMEOUT};
+use crate::archive_reads::Hole;
+use crate::base::Refusal;
+use crate::state::{ArchiveEdit, ArchivedTopic};
 
 pub(super) fn count_offsets(ranges: &[QueueRange]) -> i64 {
     ranges.iter().map(QueueRange::count).sum()
@@ -161,7 +160,7 @@ impl Archiver {
     pub(super) fn local_ranges(&self, topic: &str, queues: &QueueRanges) -> QueueRanges {
         queues
             .keys()
-            .map(|id| (*id, TieredQueue::of(&self.store, topic, *id).local()))
+            .map(|id| (*id, self.store.reader().tiered_queue(topic, *id).local()))
             .collect()
     }
 

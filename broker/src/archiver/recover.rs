@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use minimq_archive::{Reader, Topic};
 use minimq_protocol::body::{ArchiveRecovery, TopicConfig};
-use minimq_protocol::internal::attributes::RESERVE_TIME;
 use minimq_protocol::name::{DLQ_PREFIX, RETRY_PREFIX};
-
-use crate::base::Refusal;
-use crate::state::{ArchiveEdit, ArchivedTopic, Change, LowWatermark, topic_retention_hours};
+use minimq_protocol::settings::attributes::RESERVE_TIME;
 
 use super::{Archiver, CHECK_CACHE_BYTES, HOUR_MS, SHORT_TIMEOUT, write_edits};
+use crate::base::Refusal;
+use crate::state::{ArchiveEdit, ArchivedTopic, Change, LowWatermark, topic_retention_hours};
 
 /// Added to a retention time that is computed from the age of old messages, so that they do not expire again before the
 /// operator has chosen a permanent value.

@@ -11,13 +11,12 @@ use futures_util::future::try_join_all;
 use minimq_archive::{Description, Object, QueueRange, Segment, TopicManifest};
 use minimq_protocol::name::validate_topic;
 use minimq_store::PhysicalOffset;
-use minimq_store::internal::{QueueCursor, is_topic_deleted};
-
-use crate::base::Refusal;
-use crate::state::{ArchiveEdit, Change, Ownership};
+use minimq_store::read::cursor::QueueCursor;
 
 use super::losses::{count_offsets, regained_by};
 use super::{Archiver, LONG_TIMEOUT, MAX_CONCURRENT_INDEX_READS, SHORT_TIMEOUT, write_edits};
+use crate::base::Refusal;
+use crate::state::{ArchiveEdit, Change, Ownership};
 
 /// Offsets by queue id.
 pub(super) type QueueRanges = BTreeMap<i32, Range<i64>>;
@@ -239,7 +238,9 @@ impl Archiver {
         segment.from < listed_end.max(self.store.log().min_offset().get())
             && segment.to <= self.log.end()
             && segment.to > self.log.tables().low_watermarks.log_offset(topic)
-            && !is_topic_deleted(&self.store, topic, PhysicalOffset(segment.from))
+            && !self
+                .store
+                .is_topic_deleted(topic, PhysicalOffset(segment.from))
     }
 
     /// The offsets of each local queue from a log offset on. Waits for the disk.
@@ -275,7 +276,9 @@ impl Archiver {
         };
         let mut writer = self.log.writer()?;
         let entry = self.entry(&topic);
-        if is_topic_deleted(&self.store, &topic, PhysicalOffset(first.from))
+        if self
+            .store
+            .is_topic_deleted(&topic, PhysicalOffset(first.from))
             || !self.log.tables().topics.contains(&topic)
             || entry.segments != listed
         {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use minimq_archive::Storage;
 use minimq_common::clock::Clock;
-use minimq_protocol::internal::health::ProblemList;
+use minimq_protocol::report::health::ProblemList;
 use minimq_store::StoreClock;
 use minimq_store::io::{Disk, RealDisk};
 use tokio::sync::watch;
@@ -23,7 +23,9 @@ pub struct Environment {
     /// Intervals and timeouts that have no configuration key.
     pub timings: Timings,
     /// Health problems of the `minimq node` process that hosts this broker. The broker reports them with its own.
-    pub(crate) node_problems: Option<watch::Receiver<ProblemList>>,
+    pub node_problems: Option<watch::Receiver<ProblemList>>,
+    /// With `listenPort=0`, the broker takes this port if it is free, so that a restarted broker keeps its address.
+    pub preferred_port: u16,
 }
 
 /// Periods and time limits that only tests change.
@@ -72,6 +74,7 @@ impl Default for Environment {
             disk: Arc::new(RealDisk),
             archive: None,
             node_problems: None,
+            preferred_port: 0,
             timings: Timings {
                 client_answer: Duration::from_secs(10),
                 handshake_step: Duration::from_secs(5),

@@ -22,7 +22,7 @@ pub(crate) use environment::SHORT_LEASE;
 pub(crate) use environment::{DEFAULT_MASTER_WAIT, LEASE};
 pub use environment::{Environment, Timings};
 pub(crate) use hash_map::HashMap;
-pub use identity::Identity;
+pub(crate) use identity::Identity;
 pub(crate) use identity::{bracketed, name_servers_of};
 pub(crate) use locks::{Mutex, MutexGuard, RwLock, rank};
 pub(crate) use names::check_length;
@@ -34,7 +34,7 @@ pub(crate) use peers::{
     client_of,
 };
 pub(crate) use refusal::PARTLY_DONE;
-pub use refusal::Refusal;
+pub(crate) use refusal::Refusal;
 pub(crate) use saved_file::{SavedFile, decode_table, read_saved};
 pub(crate) use set_lookup::{Scope, SetLookup};
 pub(crate) use spawn::{sleep_unless_stopping, spawn};

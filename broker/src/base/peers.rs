@@ -11,14 +11,13 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use minimq_common::config::Config;
 use minimq_protocol::body::{BrokerData, ConsumeStats, DataVersion};
+use minimq_protocol::catalog::sets::MembershipReport;
 use minimq_protocol::header::{
     FilterVersionRequest, HandOverRequest, QueryDataVersionRequest, RegisterBrokerRequest,
     ReportMemberRequest, ReportMemberResponse, UnRegisterBrokerRequest,
 };
-use minimq_protocol::internal::catalog::sets::MembershipReport;
-use minimq_protocol::internal::member_health::{HealthSample, UnhealthyMembers};
-use minimq_remoting::internal::NameServers;
-use minimq_remoting::{CallError, Client, ClientConfig, Credentials, TlsError};
+use minimq_protocol::replication::member_health::{HealthSample, UnhealthyMembers};
+use minimq_remoting::{CallError, Client, ClientConfig, Credentials, NameServers, TlsError};
 use minimq_store::Epoch;
 use tokio::io::{AsyncRead, AsyncWrite};
 

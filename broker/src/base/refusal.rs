@@ -3,15 +3,15 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 
-use minimq_common::acl::internal::{Denied, USER_REMARK, UserError};
+use minimq_common::acl::{Denied, USER_REMARK, UserError};
 use minimq_common::atomic_file::AtomicFileError;
 use minimq_protocol::HeaderError;
+use minimq_protocol::catalog::map;
 use minimq_protocol::code::response;
-use minimq_protocol::internal::attributes::AttributeError;
-use minimq_protocol::internal::catalog::map;
-use minimq_protocol::internal::limits::SettingError;
 use minimq_protocol::refusal::RefusalKind;
-use minimq_store::{AppendError, Shut, Store, StoreError, internal};
+use minimq_protocol::settings::attributes::AttributeError;
+use minimq_protocol::settings::limits::SettingError;
+use minimq_store::{AppendError, Shut, Store, StoreError};
 use tokio::task::JoinError;
 
 /// Prefix of the remark for a request that failed after some of its steps had taken effect.
@@ -19,7 +19,7 @@ pub(crate) const PARTLY_DONE: &str = "only a part of the request is done, so rep
 
 /// An error response to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
+pub(crate) struct Refusal {
     /// Response code.
     pub code: i32,
     /// The reason.
@@ -30,7 +30,7 @@ pub struct Refusal {
 
 impl Refusal {
     /// Creates a refusal with the given response code.
-    pub fn new(code: i32, remark: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn new(code: i32, remark: impl Into<Cow<'static, str>>) -> Self {
         Self {
             code,
             remark: remark.into(),
@@ -39,7 +39,7 @@ impl Refusal {
     }
 
     /// Creates a refusal with code 1, SYSTEM_ERROR.
-    pub fn error(remark: impl Into<Cow<'static, str>>) -> Self {
+    pub(crate) fn error(remark: impl Into<Cow<'static, str>>) -> Self {
         Self::new(response::SYSTEM_ERROR, remark)
     }
 
@@ -72,9 +72,7 @@ impl Refusal {
     pub(crate) fn from_append_error(store: &Store, error: &AppendError) -> Self {
         let kind = match (error, store.log_store().gate().shut()) {
             (AppendError::Closed, _) => RefusalKind::Stopping,
-            (AppendError::Refused(why), _) if internal::is_from_fence(store, why) => {
-                RefusalKind::Fenced
-            }
+            (AppendError::Refused(why), _) if store.is_from_fence(why) => RefusalKind::Fenced,
             // `None` means that the gate has reopened. A role change must have shut it, because no other cause ends
             // that quickly.
             (AppendError::Refused(_), Some((Shut::Slave, _)) | None) => RefusalKind::NotMaster,
@@ -188,7 +186,7 @@ mod tests {
             reason: "fenced".into(),
             until_restart: false,
         };
-        internal::install_fence(&store, Arc::new(AtomicBool::new(true)), fence);
+        store.install_fence(Arc::new(AtomicBool::new(true)), fence);
 
         let host = "127.0.0.1:1".parse().unwrap();
         let message = AppendMessage {

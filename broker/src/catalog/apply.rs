@@ -9,15 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use minimq_protocol::body::{DataVersion, TopicConfig};
-use minimq_protocol::internal::catalog::content::Content;
-use minimq_protocol::internal::catalog::setting::Kind;
-
-use crate::base::Refusal;
-use crate::metadata::RetentionReduction;
-use crate::state::{CatalogCopyEdit, Change};
+use minimq_protocol::catalog::content::Content;
+use minimq_protocol::catalog::setting::Kind;
 
 use super::kinds::{JOURNALLED, is_journalled, is_stored_when_applied};
 use super::{Catalog, SyncState};
+use crate::base::Refusal;
+use crate::metadata::RetentionReduction;
+use crate::state::{CatalogCopyEdit, Change};
 
 /// Maximum number of entries per batch. The journal is unlocked between batches, so that acknowledgements and offsets
 /// can be written.

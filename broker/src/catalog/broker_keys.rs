@@ -5,17 +5,16 @@
 //!    and then stores it in its local copy. The master and its slaves use a key as soon as it is in that copy.
 
 use minimq_common::properties_file::PropertiesFile;
-use minimq_protocol::internal::catalog::content::Edits;
-use minimq_protocol::internal::catalog::entries::BrokerKeyEntry;
-use minimq_protocol::internal::catalog::map::Entry;
-use minimq_protocol::internal::catalog::setting::Kind;
-
-use crate::base::Refusal;
-use crate::config::{BrokerConfig, cluster_key};
-use crate::log::PendingChange;
+use minimq_protocol::catalog::content::Edits;
+use minimq_protocol::catalog::entries::BrokerKeyEntry;
+use minimq_protocol::catalog::map::Entry;
+use minimq_protocol::catalog::setting::Kind;
 
 use super::apply::Batch;
 use super::{Catalog, Requester};
+use crate::base::Refusal;
+use crate::config::{BrokerConfig, cluster_key};
+use crate::log::PendingChange;
 
 impl Catalog {
     /// Sets a key for all brokers. `None` unsets it, so that each broker's local value applies again.

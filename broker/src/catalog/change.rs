@@ -6,18 +6,18 @@
 
 use std::time::Duration;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
+use minimq_protocol::catalog::content::{Content, Edits};
+use minimq_protocol::catalog::map;
+use minimq_protocol::catalog::map::{Proposal, Reason};
+use minimq_protocol::catalog::setting::Kind;
 use minimq_protocol::code::response;
-use minimq_protocol::internal::catalog::content::{Content, Edits};
-use minimq_protocol::internal::catalog::map::{self, Proposal, Reason};
-use minimq_protocol::internal::catalog::setting::Kind;
 use tokio::time::{Instant, timeout};
-
-use crate::base::{PARTLY_DONE, Refusal, may_block};
-use crate::log::PendingChange;
 
 use super::follow::LEADER_TIMEOUT;
 use super::{Catalog, SyncState};
+use crate::base::{PARTLY_DONE, Refusal, may_block};
+use crate::log::PendingChange;
 
 /// How long a change waits for earlier changes, and also how long it is retried after conflicts.
 const CONTENTION_TIMEOUT: Duration = Duration::from_secs(5);

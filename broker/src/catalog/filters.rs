@@ -7,20 +7,19 @@
 
 use bytes::Bytes;
 use minimq_protocol::body::{FilterAttachment, FilterVersion};
-use minimq_protocol::internal::catalog::content::Edits;
-use minimq_protocol::internal::catalog::filters::{AttachmentEntry, FilterEntry};
-use minimq_protocol::internal::catalog::map::Entry;
-use minimq_protocol::internal::catalog::setting::{Kind, Setting};
+use minimq_protocol::catalog::content::Edits;
+use minimq_protocol::catalog::filters::{AttachmentEntry, FilterEntry};
+use minimq_protocol::catalog::map::Entry;
+use minimq_protocol::catalog::setting::{Kind, Setting};
 use sha2::{Digest, Sha256};
-
-use crate::base::{Refusal, in_thread, may_block};
-use crate::consume::filters::DeploymentPlan;
-use crate::log::PendingChange;
-use crate::state::Change;
 
 use super::apply::Batch;
 use super::modules::versions_in;
 use super::{Catalog, Requester};
+use crate::base::{Refusal, in_thread, may_block};
+use crate::consume::filters::DeploymentPlan;
+use crate::log::PendingChange;
+use crate::state::Change;
 
 /// Number of hash bytes in an attachment id: few enough for a JSON number to represent the id exactly.
 const ID_BYTES: usize = 6;

@@ -11,16 +11,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use minimq_protocol::internal::catalog::map::{self, Read, Reason, Update};
-use minimq_protocol::internal::catalog::sets::{CatalogMembership, MembershipReport};
-use minimq_protocol::internal::catalog::setting::Kind;
+use minimq_protocol::catalog::map;
+use minimq_protocol::catalog::map::{Read, Reason, Update};
+use minimq_protocol::catalog::sets::{CatalogMembership, MembershipReport};
+use minimq_protocol::catalog::setting::Kind;
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::{Catalog, Failure, MembershipVerdict, SyncState, View};
 use crate::base::{Refusal, Target, may_block, name_servers_of};
 use crate::log::Phase;
-
-use super::{Catalog, Failure, MembershipVerdict, SyncState, View};
 
 /// How long the leading name server holds a long poll. Catalog entries that could not be applied are retried after each
 /// poll.

@@ -4,21 +4,20 @@
 use std::collections::BTreeMap;
 
 use minimq_protocol::body::SubscriptionGroupConfig;
-use minimq_protocol::internal::attributes::Owner;
-use minimq_protocol::internal::catalog::content::{Content, Edits};
-use minimq_protocol::internal::catalog::entries::{ConsumeMode, GroupEntry};
-use minimq_protocol::internal::catalog::map::Entry;
-use minimq_protocol::internal::catalog::setting::Kind;
-use minimq_protocol::internal::limits::check_group;
+use minimq_protocol::catalog::content::{Content, Edits};
+use minimq_protocol::catalog::entries::{ConsumeMode, GroupEntry};
+use minimq_protocol::catalog::map::Entry;
+use minimq_protocol::catalog::setting::Kind;
 use minimq_protocol::name;
-
-use crate::base::{Refusal, may_block};
-use crate::log::PendingChange;
-use crate::state::Change;
+use minimq_protocol::settings::attributes::Owner;
+use minimq_protocol::settings::limits::check_group;
 
 use super::apply::Batch;
 use super::topics::refuse_unknown_fields;
 use super::{Catalog, Requester};
+use crate::base::{Refusal, may_block};
+use crate::log::PendingChange;
+use crate::state::Change;
 
 impl Catalog {
     /// Creates, updates or (with `None`) deletes a group to match its catalog entry. Unsupported attributes and unknown

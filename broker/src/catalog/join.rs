@@ -13,20 +13,20 @@
 
 use std::collections::BTreeMap;
 
-use minimq_protocol::internal::catalog::content::{Content, Edits};
-use minimq_protocol::internal::catalog::entries::{GroupEntry, SetEntry, SetState, TopicEntry};
-use minimq_protocol::internal::catalog::map::{self, Entry, Opaque, Reason};
-use minimq_protocol::internal::catalog::sets::{CatalogMembership, Join, SetSettings};
-use minimq_protocol::internal::catalog::setting::{Kind, Setting};
-use minimq_store::internal::topics_with_offsets;
-
-use crate::base::{Refusal, may_block};
-use crate::log::PendingChange;
-use crate::state::{CatalogCopyEdit, Change};
+use minimq_protocol::catalog::content::{Content, Edits};
+use minimq_protocol::catalog::entries::{GroupEntry, SetEntry, SetState, TopicEntry};
+use minimq_protocol::catalog::map;
+use minimq_protocol::catalog::map::{Entry, Opaque, Reason};
+use minimq_protocol::catalog::sets::{CatalogMembership, Join, SetSettings};
+use minimq_protocol::catalog::setting::{Kind, Setting};
+use minimq_store::numbering::topics_with_offsets;
 
 use super::apply::BATCH_LEN;
 use super::kinds::is_journalled;
 use super::{Catalog, SyncState};
+use crate::base::{Refusal, may_block};
+use crate::log::PendingChange;
+use crate::state::{CatalogCopyEdit, Change};
 
 impl Catalog {
     pub(crate) async fn export_settings(&self) -> Result<SetSettings, Refusal> {

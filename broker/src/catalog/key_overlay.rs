@@ -14,13 +14,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use minimq_common::config::{Config, Origin, Section, Update, UpdateError};
-use minimq_common::internal::LayeredConfig;
+use minimq_common::config::{Config, LayeredConfig, Origin, Section, Update, UpdateError};
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 use minimq_common::{atomic_file, logging};
+use minimq_protocol::catalog::broker_keys::KeyOrigins;
+use minimq_protocol::catalog::entries::BrokerKeyEntry;
 use minimq_protocol::code::response;
-use minimq_protocol::internal::catalog::broker_keys::KeyOrigins;
-use minimq_protocol::internal::catalog::entries::BrokerKeyEntry;
 use minimq_store::Store;
 use tokio::sync::Notify;
 

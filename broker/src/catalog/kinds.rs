@@ -1,16 +1,15 @@
 //! Applies each kind of catalog entry to the broker's metadata tables, and exports those tables as entries.
 
-use minimq_protocol::internal::catalog::content::Edits;
-use minimq_protocol::internal::catalog::entries::SetEntry;
-use minimq_protocol::internal::catalog::map::Entry;
-use minimq_protocol::internal::catalog::setting::Kind;
-use minimq_protocol::internal::standby::FENCED;
-
-use crate::base::Refusal;
-use crate::state::Change;
+use minimq_protocol::catalog::content::Edits;
+use minimq_protocol::catalog::entries::SetEntry;
+use minimq_protocol::catalog::map::Entry;
+use minimq_protocol::catalog::setting::Kind;
+use minimq_protocol::replication::standby::FENCED;
 
 use super::Catalog;
 use super::apply::Batch;
+use crate::base::Refusal;
+use crate::state::Change;
 
 /// The kinds that are stored in the journal, in the order in which they are applied. Topics come last, so that none is
 /// served before its filters and groups exist.

@@ -14,17 +14,16 @@
 
 use std::sync::Arc;
 
-use minimq_protocol::internal::catalog::content::Content;
-use minimq_protocol::internal::catalog::entries::DroppedMarks;
-use minimq_protocol::internal::catalog::map::{Update, Version};
-use minimq_protocol::internal::catalog::sets::CatalogMembership;
-use minimq_protocol::internal::catalog::setting::Kind;
-
-use crate::base::Refusal;
-use crate::log::Phase;
+use minimq_protocol::catalog::content::Content;
+use minimq_protocol::catalog::entries::DroppedMarks;
+use minimq_protocol::catalog::map::{Update, Version};
+use minimq_protocol::catalog::sets::CatalogMembership;
+use minimq_protocol::catalog::setting::Kind;
 
 use super::kinds::is_journalled;
 use super::{Catalog, MembershipVerdict, SyncState};
+use crate::base::Refusal;
+use crate::log::Phase;
 
 impl MembershipVerdict {
     pub(super) fn of(membership: CatalogMembership) -> Self {

@@ -25,12 +25,14 @@ mod users;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub(crate) use change::Requester;
+pub(crate) use key_overlay::KeyOverlay;
 use minimq_common::acl::AccessControl;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
-use minimq_protocol::internal::catalog::content::Content;
-use minimq_protocol::internal::catalog::sets::CatalogMembership;
-use minimq_remoting::internal::CatalogClient;
+use minimq_protocol::catalog::content::Content;
+use minimq_protocol::catalog::sets::CatalogMembership;
+use minimq_remoting::CatalogClient;
 use minimq_store::Store;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -46,9 +48,6 @@ use crate::log::Log;
 use crate::metadata::Metadata;
 use crate::quota::Quotas;
 use crate::state::CatalogCopy;
-
-pub(crate) use change::Requester;
-pub(crate) use key_overlay::KeyOverlay;
 
 pub(crate) struct Catalog {
     pub(crate) config: Arc<Config<BrokerConfig>>,

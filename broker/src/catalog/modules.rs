@@ -8,17 +8,16 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use minimq_protocol::body::FilterVersion;
+use minimq_protocol::catalog::content::Content;
+use minimq_protocol::catalog::filters::FilterEntry;
+use minimq_protocol::catalog::setting::Kind;
 use minimq_protocol::code::response;
 use minimq_protocol::header::FilterVersionRequest;
-use minimq_protocol::internal::catalog::content::Content;
-use minimq_protocol::internal::catalog::filters::FilterEntry;
-use minimq_protocol::internal::catalog::setting::Kind;
 use sha2::{Digest, Sha256};
 
+use super::Catalog;
 use crate::base::{PeerError, Refusal, Scope, SetLookup, Target, may_block};
 use crate::consume::filters::DeploymentPlan;
-
-use super::Catalog;
 
 const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);

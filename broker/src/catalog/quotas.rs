@@ -2,18 +2,17 @@
 //! are attributes of the topic or group instead.
 
 use minimq_protocol::body::Attributes;
-use minimq_protocol::internal::attributes::Owner;
-use minimq_protocol::internal::catalog::accounts::QuotaEntry;
-use minimq_protocol::internal::catalog::content::Edits;
-use minimq_protocol::internal::catalog::map::Entry;
-use minimq_protocol::internal::catalog::setting::Kind;
-
-use crate::base::Refusal;
-use crate::log::PendingChange;
-use crate::state::Change;
+use minimq_protocol::catalog::accounts::QuotaEntry;
+use minimq_protocol::catalog::content::Edits;
+use minimq_protocol::catalog::map::Entry;
+use minimq_protocol::catalog::setting::Kind;
+use minimq_protocol::settings::attributes::Owner;
 
 use super::apply::Batch;
 use super::{Catalog, Requester};
+use crate::base::Refusal;
+use crate::log::PendingChange;
+use crate::state::Change;
 
 impl Catalog {
     pub(super) fn apply_quota(

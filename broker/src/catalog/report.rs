@@ -4,16 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use minimq_protocol::internal::catalog::map::Progress;
-use minimq_protocol::internal::catalog::sets::{CatalogMembership, MembershipReport};
-use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
+use minimq_protocol::catalog::map::Progress;
+use minimq_protocol::catalog::sets::{CatalogMembership, MembershipReport};
 use minimq_protocol::refusal::RefusalKind;
+use minimq_protocol::report::health::{Impact, Problem, ProblemKind};
 use tokio::time::Instant;
 
+use super::Catalog;
 use crate::base::Refusal;
 use crate::log::Phase;
-
-use super::Catalog;
 
 /// A failure to reach the catalog is reported only after this long, because every election among the name servers
 /// causes a brief one.

@@ -4,22 +4,21 @@
 //! A broker may learn of a deletion late. If the topic has messages that are newer than the tombstone, the broker keeps
 //! the topic and *closes* it instead: it removes the read and write permissions.
 
-use minimq_common::acl::internal::is_retry_or_dlq_topic;
+use minimq_common::acl::is_retry_or_dlq_topic;
 use minimq_protocol::body::TopicConfig;
-use minimq_protocol::internal::catalog::content::{Content, Edits};
-use minimq_protocol::internal::catalog::entries::{DroppedMarks, MAX_TOMBSTONES, Mark};
-use minimq_protocol::internal::catalog::map::Entry;
-use minimq_protocol::internal::catalog::setting::Kind;
+use minimq_protocol::catalog::content::{Content, Edits};
+use minimq_protocol::catalog::entries::{DroppedMarks, MAX_TOMBSTONES, Mark};
+use minimq_protocol::catalog::map::Entry;
+use minimq_protocol::catalog::setting::Kind;
 use minimq_store::QueueOffset;
-
-use crate::base::Refusal;
-use crate::log::PendingChange;
-use crate::state::Change;
-use crate::waiting::WaitQueue;
 
 use super::apply::Batch;
 use super::groups::{groups_with_modes, remove_modes};
 use super::{Catalog, Requester, SyncState};
+use crate::base::Refusal;
+use crate::log::PendingChange;
+use crate::state::Change;
+use crate::waiting::WaitQueue;
 
 /// Messages stored within this time after a tombstone are deleted too, to allow for clock skew and propagation delay.
 const GRACE_MS: i64 = 10_000;

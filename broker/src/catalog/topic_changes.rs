@@ -10,21 +10,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use minimq_common::acl::internal::{AccessLevel, Rights, is_retry_or_dlq_topic};
+use minimq_common::acl::{AccessLevel, Rights, is_retry_or_dlq_topic};
 use minimq_protocol::body::TopicConfig;
-use minimq_protocol::internal::attributes::{Owner, RESERVE_TIME};
-use minimq_protocol::internal::catalog::content::{Content, Edits};
-use minimq_protocol::internal::catalog::entries::{Placement, SetEntry, SetState, TopicEntry};
-use minimq_protocol::internal::catalog::setting::Kind;
-
-use crate::base::{Refusal, Target, may_block, name_servers_of};
-use crate::log::PendingChange;
-use crate::metadata::{RetentionReduction, change_attributes, changes_retention};
-use crate::state::topic_retention_hours;
+use minimq_protocol::catalog::content::{Content, Edits};
+use minimq_protocol::catalog::entries::{Placement, SetEntry, SetState, TopicEntry};
+use minimq_protocol::catalog::setting::Kind;
+use minimq_protocol::settings::attributes::{Owner, RESERVE_TIME};
 
 use super::groups::remove_modes;
 use super::topics::copy_topic_flags;
 use super::{Catalog, Requester};
+use crate::base::{Refusal, Target, may_block, name_servers_of};
+use crate::log::PendingChange;
+use crate::metadata::{RetentionReduction, change_attributes, changes_retention};
+use crate::state::topic_retention_hours;
 
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -4,19 +4,18 @@
 //! If this set has a topic whose entry does not list the set, `apply_topic` keeps the local placement and notes the
 //! topic in `batch.unplaced`. Later, `add_unlisted_placement` adds that placement to the catalog.
 
-use minimq_common::acl::internal::is_retry_or_dlq_topic;
+use minimq_common::acl::is_retry_or_dlq_topic;
 use minimq_protocol::body::{TopicConfig, TopicFilterType};
-use minimq_protocol::internal::catalog::content::{Content, Edits};
-use minimq_protocol::internal::catalog::entries::{Placement, SetState, TopicEntry};
-use minimq_protocol::internal::catalog::map::Entry;
-use minimq_protocol::internal::catalog::setting::{Kind, RawFields};
+use minimq_protocol::catalog::content::{Content, Edits};
+use minimq_protocol::catalog::entries::{Placement, SetState, TopicEntry};
+use minimq_protocol::catalog::map::Entry;
+use minimq_protocol::catalog::setting::{Kind, RawFields};
 use minimq_protocol::perm;
-
-use crate::base::Refusal;
-use crate::state::{system_topics, topic_retention_hours};
 
 use super::Catalog;
 use super::apply::Batch;
+use crate::base::Refusal;
+use crate::state::{system_topics, topic_retention_hours};
 
 impl Catalog {
     /// Applies a topic's entry. If the entry was removed (`None`), the topic is left unchanged: clearing its attributes

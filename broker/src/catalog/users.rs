@@ -14,17 +14,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use minimq_common::acl::internal::{CatalogUsers, UserError, Users};
-use minimq_protocol::internal::catalog::accounts::Signers;
-use minimq_protocol::internal::catalog::content::{Content, Edits};
-use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
-use minimq_protocol::internal::catalog::map::{Read, Version};
-use minimq_protocol::internal::catalog::setting::Kind;
-
-use crate::base::{Refusal, may_block};
-use crate::ha::ReplicatedUsers;
+use minimq_common::acl::{CatalogUsers, UserError, Users};
+use minimq_protocol::catalog::accounts::Signers;
+use minimq_protocol::catalog::content::{Content, Edits};
+use minimq_protocol::catalog::entries::{SetEntry, SetState};
+use minimq_protocol::catalog::map::{Read, Version};
+use minimq_protocol::catalog::setting::Kind;
 
 use super::Catalog;
+use crate::base::{Refusal, may_block};
+use crate::ha::ReplicatedUsers;
 
 /// How often a master checks for edits of `users.json` and for changed signers, and how often a slave without a master
 /// polls the name servers.

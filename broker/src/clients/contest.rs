@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use minimq_protocol::message::RecordRef;
-use minimq_protocol::properties::Properties;
+use minimq_protocol::message::properties::Properties;
 use minimq_store::consume_queue::ExtUnit;
 use minimq_store::{
     Blocking, GetRequest, GetResult, GetStatus, MessageFilter, QueueOffset, ReadError, Store,

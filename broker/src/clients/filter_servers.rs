@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use minimq_common::acl::internal::{Right, Rights};
+use minimq_common::acl::{Right, Rights};
 use minimq_remoting::Connection;
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use minimq_protocol::body::MixedMember;
-use minimq_protocol::internal::Mismatch;
+use minimq_protocol::header::Mismatch;
 
 use super::filters_in_use::Filter;
 use super::registry::{ClientRegistry, Member, Tables};

@@ -8,14 +8,14 @@ use crate::base::Mutex;
 
 /// Groups that have changed since their last notification.
 #[derive(Debug, Default)]
-pub struct Notices {
+pub(crate) struct Notices {
     groups: Mutex<HashSet<String>>,
     wake: Notify,
 }
 
 impl Notices {
     /// Marks a group as changed, and wakes the task that sends the notifications.
-    pub fn add(&self, group: &str) {
+    pub(crate) fn add(&self, group: &str) {
         self.groups.lock().insert(group.to_owned());
         self.wake.notify_one();
     }

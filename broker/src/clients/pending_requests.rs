@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use minimq_common::internal::{ByteCount, Charge};
+use minimq_common::byte_count::{ByteCount, Charge};
 use minimq_protocol::code::response;
 
 use crate::base::{HashMap, Mutex, Refusal};

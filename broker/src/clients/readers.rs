@@ -4,14 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use minimq_protocol::body::{ConsumeType, SubscriptionData};
-use minimq_protocol::subscription::TYPE_TAG;
-
-use crate::base::Refusal;
+use minimq_protocol::filter::subscription::TYPE_TAG;
 
 use super::contest::{Contest, Others};
 use super::filters_in_use::{Filter, FilterUser, Reason, Use};
 use super::registry::{ClientRegistry, Tables, subscription_limit_refusal};
 use super::subscription::Subscription;
+use crate::base::Refusal;
 
 /// Requests can add filters to a group's topic up to this number. Each may be evaluated for each message.
 const MAX_FILTERS: usize = 256;
@@ -278,7 +277,7 @@ impl ClientRegistry {
 
 #[cfg(test)]
 mod tests {
-    use minimq_protocol::properties::Properties;
+    use minimq_protocol::message::properties::Properties;
 
     use super::*;
 

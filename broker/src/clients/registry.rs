@@ -10,18 +10,17 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
-use minimq_common::acl::internal::Rights;
-use minimq_common::internal::{ByteCount, Charge};
+use minimq_common::acl::Rights;
+use minimq_common::byte_count::{ByteCount, Charge};
 use minimq_protocol::Language;
 use minimq_protocol::body::{
     ConsumeFromWhere, ConsumeType, ConsumerData, HeartbeatData, MessageModel, SubscriptionData,
 };
 use minimq_remoting::Connection;
 
-use crate::base::{Refusal, RwLock, rank};
-
 use super::filters_in_use::{FilterUser, FiltersInUse, Reason, Use};
 use super::subscription::{ENTRY_BYTES, Subscription};
+use crate::base::{Refusal, RwLock, rank};
 
 const EXPIRY_MS: i64 = 120_000;
 /// How long a member's filter still counts after its connection has closed, in a group whose filters differ. A client
@@ -423,7 +422,7 @@ impl ClientRegistry {
     }
 
     /// Where a new group starts, if it is online.
-    pub fn from_where(&self, group: &str) -> Option<ConsumeFromWhere> {
+    pub fn start_of(&self, group: &str) -> Option<ConsumeFromWhere> {
         self.tables.read().consumers.get(group)?.from_where
     }
 

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use minimq_common::internal::{ByteCount, Charge};
+use minimq_common::byte_count::{ByteCount, Charge};
 use minimq_protocol::body::SubscriptionData;
 use minimq_protocol::code::response;
-use minimq_protocol::hash::java_string_hash;
-use minimq_protocol::properties::{Properties, name as property};
-use minimq_protocol::subscription::is_tag_type;
+use minimq_protocol::filter::subscription::is_tag_type;
+use minimq_protocol::message::hash::java_string_hash;
+use minimq_protocol::message::properties::{Properties, name as property};
+use minimq_sql::compiled_bytes;
 
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
-use crate::selector::sql::compiled_bytes;
 use crate::selector::{PullFilter, filter_of};
 
 /// The estimated memory of a subscription or a group member, excluding its strings.

@@ -95,7 +95,7 @@ impl BrokerConfig {
 mod tests {
     use std::collections::BTreeSet;
 
-    use minimq_protocol::internal::catalog::broker_keys::CLUSTER_KEYS;
+    use minimq_protocol::catalog::broker_keys::CLUSTER_KEYS;
 
     use super::*;
 
@@ -116,7 +116,7 @@ mod tests {
         let listed = BTreeSet::from_iter(CLUSTER_KEYS.iter().copied());
         assert!(
             listed == declared,
-            "in CLUSTER_KEYS of protocol/src/internal/catalog/broker_keys.rs, add {:?} and remove {:?}",
+            "in CLUSTER_KEYS of protocol/src/catalog/broker_keys.rs, add {:?} and remove {:?}",
             &declared - &listed,
             &listed - &declared
         );

@@ -20,16 +20,14 @@ mod values;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use minimq_common::config::Config;
-use minimq_common::config::{ByteSize, Invalid};
-use minimq_common::listen::{LOOPBACK, Listens};
-use minimq_protocol::delay_level::DelayLevels;
-use minimq_remoting::{ClientTls, ServerTls};
-use minimq_store::config as store;
-
 pub use archive_keys::{ArchiveKeys, WhenDiskFull};
 pub use broker_keys::BrokerKeys;
 pub(crate) use by_name::cluster_key;
+use minimq_common::config::{ByteSize, Config, Invalid};
+use minimq_common::listen::{LOOPBACK, Listens};
+use minimq_protocol::message::delay_level::DelayLevels;
+use minimq_remoting::{ClientTls, ServerTls};
+use minimq_store::config as store;
 pub use replica_keys::ReplicaKeys;
 pub use server_keys::ServerKeys;
 pub(crate) use sources::{BrokerSources, Program, StoreAccess};
@@ -203,7 +201,6 @@ fn non_negative(value: i64) -> u64 {
     value.max(0) as u64
 }
 
-#[doc(hidden)]
 impl BrokerConfig {
     /// Whether `quickFailover` applies to this broker when it is master with `role`.
     pub(crate) fn fails_over_quickly_as(&self, role: BrokerRole) -> bool {
@@ -397,5 +394,10 @@ impl BrokerConfig {
     /// Whether this broker is a slave, which accepts no messages.
     pub fn is_slave(&self) -> bool {
         self.store.broker_role == BrokerRole::Slave
+    }
+
+    /// The value of `remotingAccessAddr`.
+    pub fn access_address(&self) -> Option<String> {
+        Some(self.server.access_address.as_ref()?.as_str().to_owned())
     }
 }

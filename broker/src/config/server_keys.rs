@@ -1,6 +1,6 @@
 //! The broker's network configuration keys (`NettyServerConfig` of RocketMQ 4.9.8).
 
-use minimq_common::internal::AccessAddress;
+use minimq_common::access_address::AccessAddress;
 
 use super::BrokerConfig;
 

@@ -10,8 +10,9 @@
 
 use std::path::{Path, PathBuf};
 
-use minimq_common::config::{Config, ConfigError, Origin, Sources, Warning, find_key};
-use minimq_common::internal::{LayeredConfig, RawSetting};
+use minimq_common::config::{
+    Config, ConfigError, LayeredConfig, Origin, RawSetting, Sources, Warning, find_key,
+};
 
 use super::BrokerConfig;
 use super::by_name::is_local_key;

@@ -11,8 +11,7 @@
 use std::path::Path;
 
 use minimq_common::atomic_file::{self, AtomicFileError};
-use minimq_common::config::{Config, ConfigError, Sources};
-use minimq_common::internal::LayeredConfig;
+use minimq_common::config::{Config, ConfigError, LayeredConfig, Sources};
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 
 use super::{BrokerConfig, FlushDiskType, WhenDiskFull};

@@ -2,12 +2,10 @@
 
 use std::path::PathBuf;
 
-use minimq_common::acl::internal::{
-    ConfiguredUsers, Exemptions, Network, USERS_FILE, UserSettings,
-};
+use minimq_common::acl::{ConfiguredUsers, Exemptions, Network, USERS_FILE, UserSettings};
 use minimq_protocol::body::UserInfo;
-use minimq_protocol::internal::address_list;
 use minimq_protocol::json;
+use minimq_protocol::text::address_list;
 use minimq_remoting::address::own_ip;
 
 use super::BrokerConfig;
@@ -158,14 +156,12 @@ fn parse_account(
 }
 
 /// Name and secret of the account with which a broker signs its own requests.
-#[doc(hidden)]
 pub fn own_account(keys: &BrokerConfig) -> Option<(String, String)> {
     let account = keys.access_key.clone().zip(keys.secret_key.clone());
     account.or_else(|| keys.users.inner_account().ok()?)
 }
 
 /// The folder of a broker's `users.json`.
-#[doc(hidden)]
 pub fn users_folder(keys: &BrokerConfig) -> PathBuf {
     let in_store = || keys.store.store_path_root_dir.join("config");
     keys.users.folder.clone().unwrap_or_else(in_store)

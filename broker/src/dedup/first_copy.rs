@@ -2,19 +2,18 @@
 //! consumers have got it or will get it.
 
 use minimq_protocol::message::MessageView;
-use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::message::properties::{Properties, name as property};
+use minimq_protocol::message::timer::{RecallHandle, stored_due_ms};
 use minimq_protocol::name::{TIMER_TOPIC, TRANS_HALF_TOPIC};
-use minimq_protocol::properties::{Properties, name as property};
 use minimq_protocol::refusal::RefusalKind;
-use minimq_protocol::timer::{RecallHandle, stored_due_ms};
 use minimq_store::{AppendMessage, AppendResult, PhysicalOffset, QueueOffset};
-
-use crate::base::Refusal;
-use crate::log::records::{append_result_of, message_at};
-use crate::transaction::real_queue;
 
 use super::Dedup;
 use super::identity::{Identity, WAITING_TOPICS, as_appended, is_commit};
+use crate::base::Refusal;
+use crate::log::records::{append_result_of, message_at};
+use crate::transaction::real_queue;
 
 /// The result of the first send of a message. A duplicate send is answered with the same values.
 #[derive(Clone, Debug)]

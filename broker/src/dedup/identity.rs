@@ -5,20 +5,19 @@
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
 
-use minimq_protocol::batch;
-use minimq_protocol::crc::body_crc;
-use minimq_protocol::internal::dedup::DEDUP_ID;
-use minimq_protocol::message::MessageView;
+use minimq_protocol::message::crc::body_crc;
+use minimq_protocol::message::dedup::DEDUP_ID;
+use minimq_protocol::message::properties::{Properties, name as property};
+use minimq_protocol::message::sys_flag::message::{
+    TRANSACTION_COMMIT, TRANSACTION_NONE, transaction,
+};
+use minimq_protocol::message::{MessageView, batch, timer};
 use minimq_protocol::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC};
-use minimq_protocol::properties::{Properties, name as property};
-use minimq_protocol::sys_flag::message::{TRANSACTION_COMMIT, TRANSACTION_NONE, transaction};
-use minimq_protocol::timer;
 use minimq_store::AppendMessage;
 
+use super::Rule;
 use crate::log::records::copy_of;
 use crate::transaction::STARTED_MS_PROPERTY;
-
-use super::Rule;
 
 /// The property with a message's position in its batch. It tells apart messages that share their batch's id.
 pub(crate) const BATCH_INDEX: &str = "DEDUP_BATCH_INDEX";

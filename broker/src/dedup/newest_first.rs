@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use minimq_store::consume_queue::ConsumeQueue;
-use minimq_store::internal::intact_records;
 use minimq_store::{PhysicalOffset, Store, StoreError};
 
 const ENTRIES_AT_ONCE: i64 = 128;
@@ -93,7 +92,7 @@ impl NewestFirst {
             .rev()
             .map(|(location, _)| (location.log_offset, location.len))
             .collect();
-        let found_records = intact_records(store, &locations)?.into_iter().rev();
+        let found_records = store.reader().intact_records(&locations)?.into_iter().rev();
         let records = found_records
             .zip(chunk)
             .filter_map(|(found, (location, index))| {

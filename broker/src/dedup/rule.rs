@@ -1,9 +1,9 @@
 //! Which messages of a topic are deduplicated, and for how long.
 
 use minimq_protocol::body::TopicConfig;
-use minimq_protocol::internal::attributes::DEDUP_WINDOW;
-use minimq_protocol::internal::dedup::{DEDUP_ID, DEDUP_MARK, INHERITED};
-use minimq_protocol::properties::Properties;
+use minimq_protocol::message::dedup::{DEDUP_ID, DEDUP_MARK, INHERITED};
+use minimq_protocol::message::properties::Properties;
+use minimq_protocol::settings::attributes::DEDUP_WINDOW;
 use minimq_store::AppendMessage;
 
 const OWN_IDS_WINDOW_MS: i64 = 120_000;

@@ -8,16 +8,15 @@
 
 use std::net::SocketAddr;
 
-use minimq_protocol::internal::epoch::generation;
-use minimq_store::internal::{self, QuarantineKind};
+use minimq_protocol::replication::epoch::generation;
+use minimq_store::log_store::truncation::QuarantineKind;
 use minimq_store::{Epoch, PhysicalOffset};
-
-use crate::config::BrokerRole;
 
 use super::copy::CopyError;
 use super::follow::record_start;
 use super::frame::MasterLog;
 use super::{Replication, epochs_of};
+use crate::config::BrokerRole;
 
 /// What a slave may truncate to follow one master. The default is for a RocketMQ master, which confirms nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -105,7 +104,7 @@ impl Replication {
         let log_store = self.store.log_store();
         let uses_elections = self.role.uses_elections();
         let slave = SlaveState {
-            confirmed: internal::confirmed(&self.store),
+            confirmed: self.store.confirmed(),
             epoch: newest(&epochs_of(&self.store)),
             uses_elections,
             master_may_continue_alone: !uses_elections
@@ -157,7 +156,7 @@ impl Replication {
             .slaves
             .confirmed_limit()
             .unwrap_or_else(|| self.log.end());
-        visible_end.max(internal::confirmed(&self.store)) > offset
+        visible_end.max(self.store.confirmed()) > offset
     }
 
     /// Marks the log as incomplete, and schedules its truncation at `at`. An election or a restore ranks logs by their
@@ -171,7 +170,8 @@ impl Replication {
         }
         if at < self.log.end() {
             let point = PhysicalOffset(record_start(&self.store, at)?);
-            internal::schedule_log_truncation(&self.store, point, QuarantineKind::Plain)?;
+            self.store
+                .schedule_log_truncation(point, QuarantineKind::Plain)?;
         }
         Ok(())
     }
@@ -179,7 +179,7 @@ impl Replication {
 
 #[cfg(test)]
 mod tests {
-    use minimq_protocol::internal::epoch::next_generation;
+    use minimq_protocol::replication::epoch::next_generation;
 
     use super::*;
 

@@ -17,18 +17,16 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use futures_util::future::OptionFuture;
+use minimq_store::commit_log::resync::intact_len;
 use minimq_store::commit_log::scanner::LONGEST_RECORD;
-use minimq_store::internal::DamageState;
+use minimq_store::damage::list::DamageState;
+use minimq_store::repair::check::find_damage;
 use minimq_store::{
-    Appended, Epoch, FlushOutcome, PhysicalOffset, ReplicaError, StoreError, internal, whole_len,
+    Appended, Epoch, FlushOutcome, PhysicalOffset, ReplicaError, StoreError, whole_len,
 };
 use tokio::io::AsyncReadExt;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-
-use crate::base::{LogStream, SHORT_LEASE, Target, may_block};
-use crate::log::journal::Gap;
-use crate::log::records::wait_for_room;
 
 use super::exchange::{ConnectionError, send, send_offset};
 use super::frame::{Frame, MasterLog};
@@ -37,6 +35,9 @@ use super::plain::{BadBlock, BlockDecoder, LogChunk};
 use super::range::{CopyStart, LogBounds, LogMismatch};
 use super::users::{ReceiveError, UserReceiver};
 use super::{CHUNK_LEN, RENEWALS_PER_LEASE, Replication, blocking, read_log_or_zeros};
+use crate::base::{LogStream, SHORT_LEASE, Target, may_block};
+use crate::log::journal::Gap;
+use crate::log::records::wait_for_room;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// How far a slave copies ahead of its fsync. Without this limit, the durable log of a slave with a slow disk would
@@ -318,7 +319,7 @@ impl<'b> CopySession<'b> {
             if let Protocol::Frames { confirmed, .. } = self.protocol
                 && self.is_log_verified
             {
-                internal::raise_confirmed(&self.replication.store, confirmed);
+                self.replication.store.raise_confirmed(confirmed);
             }
             // Clear the error only after progress: a slave may connect and still be unable to store anything.
             if !has_cleared_error && self.is_log_verified && self.has_progressed_or_caught_up() {
@@ -499,7 +500,7 @@ impl<'b> CopySession<'b> {
                 // continue: each broker repairs its own log.
                 Err(LogMismatch::Damaged(at)) => {
                     let store = self.replication.store.clone();
-                    blocking(move || internal::find_damage(&store, at..local_end)).await?;
+                    blocking(move || find_damage(&store, at..local_end)).await?;
                 }
                 outcome => outcome?,
             }
@@ -557,7 +558,7 @@ impl<'b> CopySession<'b> {
                 },
             };
             // Append the intact records before the fault first, so that the buffer starts at the damage.
-            match internal::intact_len(&self.unappended, at.get(), log.file_size()) {
+            match intact_len(&self.unappended, at.get(), log.file_size()) {
                 0 => self.damaged_range = Some(self.damaged_range_at(at.get(), fault).await?),
                 intact_len => {
                     self.append_until(at.get() + intact_len as i64, None)
@@ -631,7 +632,7 @@ impl<'b> CopySession<'b> {
             let at = PhysicalOffset(self.unappended_offset());
             let bytes = &self.unappended[..(end - at.get()) as usize];
             let appended = match damaged_range {
-                Some(damaged_range) => internal::append_hole(store, at, bytes, damaged_range.state),
+                Some(damaged_range) => store.append_hole(at, bytes, damaged_range.state),
                 None => store.log_store().append_records(at, bytes),
             };
             match appended {

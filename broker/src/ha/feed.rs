@@ -11,18 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use minimq_common::internal::{EvictionToken, UnidentifiedConnections};
-use minimq_remoting::internal::Listener;
+use minimq_common::unidentified::{EvictionToken, UnidentifiedConnections};
+use minimq_remoting::Listener;
 use minimq_remoting::tls::Acceptor;
 use minimq_store::{CommitLog, StoreError};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-use crate::base::SHORT_LEASE;
-use crate::base::{LogStream, boot_time};
-use crate::log::slaves::AddSlaveError;
 
 use super::exchange::{ConnectionError, FrameReader, WriteHalf, send, write_all};
 use super::frame::{Data, Frame};
@@ -33,6 +29,8 @@ use super::users::UserSender;
 use super::{
     CHUNK_LEN, RENEWALS_PER_LEASE, Replication, exchange, plain, port, read_log, read_log_or_zeros,
 };
+use crate::base::{LogStream, SHORT_LEASE, boot_time};
+use crate::log::slaves::AddSlaveError;
 
 /// Interval of heartbeats while the slave has records that are not confirmed yet. A message becomes visible on the
 /// slave at most this much later than on the master.

@@ -12,15 +12,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::MASTER_ID;
 use minimq_store::commit_log::scanner::{LogScanner, Step};
-use minimq_store::internal::schedule_log_truncation;
 use minimq_store::{PhysicalOffset, Store};
 use tokio::sync::watch;
 use tokio::time::Instant;
-
-use crate::base::{Refusal, Target, in_thread};
-use crate::log::journal::Gap;
 
 use super::confirmed::TruncationPolicy;
 use super::copy::{CopyError, CopySession, TIMEOUT};
@@ -30,6 +26,8 @@ use super::join::JoinError;
 use super::master::{MasterAddresses, ReplicationError};
 use super::range::{CopyStart, LogBounds, LogMismatch};
 use super::{Replication, blocking, epochs_of, range};
+use crate::base::{Refusal, Target, in_thread};
+use crate::log::journal::Gap;
 
 const RECONNECT_BACKOFF: Duration = Duration::from_secs(1);
 /// The shorter pause before reconnecting after a change of master, when sends are waiting for in-sync slaves.
@@ -97,8 +95,9 @@ impl Replication {
             users.mark_unconfirmed_from(at);
         }
         let quarantine_kind = policy.quarantine_kind(truncate_at);
-        let quarantine_path =
-            schedule_log_truncation(&self.store, PhysicalOffset(truncate_at), quarantine_kind)?;
+        let quarantine_path = self
+            .store
+            .schedule_log_truncation(PhysicalOffset(truncate_at), quarantine_kind)?;
         let quarantine_path = quarantine_path.unwrap_or_default();
         tracing::warn!(
             "the log of this slave differs from its master's from offset {truncate_at} on: the master has lost these \

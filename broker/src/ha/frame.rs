@@ -46,7 +46,7 @@
 //! counts its lease from the echoed time, on its own clock.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use minimq_protocol::acl_signature::Proof;
+use minimq_protocol::wire::signature::Proof;
 use minimq_store::{Epoch, MOST_EPOCHS, Member, PhysicalOffset};
 
 use crate::config::BrokerRole;

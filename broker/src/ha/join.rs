@@ -12,11 +12,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_protocol::acl_signature::Proof;
+use minimq_protocol::wire::signature::Proof;
 use minimq_store::{EpochsContent, Member, StoreError, StoreRole};
 use tokio::io::AsyncReadExt;
-
-use crate::base::{LogStream, may_block};
 
 use super::exchange::{
     ConnectionError, FrameReader, ReadHalf, WriteHalf, send, send_offset, write_all,
@@ -24,6 +22,7 @@ use super::exchange::{
 use super::frame::{Challenge, Frame, Greeting, Join, MasterLog};
 use super::slave_access::{SlaveAccount, may_replicate};
 use super::{Replication, blocking};
+use crate::base::{LogStream, may_block};
 
 /// A mini-MQ master sends its greeting at once, and a RocketMQ 4.9.8 master sends none. After this time, the slave
 /// assumes a RocketMQ master.

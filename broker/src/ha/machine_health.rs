@@ -9,17 +9,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_common::internal::blocking_ticks;
-use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
-use minimq_protocol::internal::member_health::{
+use minimq_common::ticks::blocking_ticks;
+use minimq_protocol::replication::member_health::{
     HUNG_AFTER_MS, HealthSample, SyncTimes, UnhealthyMembers,
 };
+use minimq_protocol::report::health::{Impact, Problem, ProblemKind};
 use minimq_store::Refusal;
-use minimq_store::internal::{set_disk_hung, sync_monitor};
-
-use crate::base::{Mutex, boot_time};
 
 use super::Replication;
+use crate::base::{Mutex, boot_time};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A verdict has to expire, because the next leader of the name servers may run a release that sends no verdicts.
@@ -60,7 +58,7 @@ impl MachineHealth {
 impl Replication {
     /// How long the oldest unfinished append or sync has waited for the disk, ms.
     pub(crate) fn disk_stall_ms(&self) -> i64 {
-        let fsync_stall_ms = sync_monitor(&self.store).stall(boot_time()).as_millis() as i64;
+        let fsync_stall_ms = self.store.sync_monitor().stall(boot_time()).as_millis() as i64;
         fsync_stall_ms.max(self.store.log_store().append_lock_held_ms())
     }
 
@@ -69,14 +67,14 @@ impl Replication {
     }
 
     pub(crate) fn sync_times(&self) -> Option<SyncTimes> {
-        sync_monitor(&self.store).times(boot_time())
+        self.store.sync_monitor().times(boot_time())
     }
 
     /// The fsync times are included only with `SYNC_FLUSH`, where sends wait for them.
     pub(super) fn health_sample(&self) -> HealthSample {
         // Discard the fsync times of a slave that is catching up: its fsyncs are slow because they are large.
         if self.lag_problem().is_some() {
-            sync_monitor(&self.store).reset_times();
+            self.store.sync_monitor().reset_times();
         }
         let sends_wait_for_syncs = self.store.log_store().is_sync_flush();
         let sync_times = self.sync_times().filter(|_| sends_wait_for_syncs);
@@ -160,7 +158,7 @@ impl Replication {
             until_restart: false,
         });
         // Do this before logging, which may hang too.
-        set_disk_hung(&self.store, refusal);
+        self.store.set_disk_hung(refusal);
         match fault {
             Some(fault) => tracing::error!("{}", self.describe_fault(fault).reason),
             None => tracing::warn!("this broker's machine counts as healthy again"),

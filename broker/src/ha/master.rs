@@ -3,15 +3,13 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
+use minimq_protocol::report::health::{Impact, Problem, ProblemKind};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::base::boot_time;
-use crate::base::{Mutex, RegistrationAnswer};
-
 use super::status::Progress;
+use crate::base::{Mutex, RegistrationAnswer, boot_time};
 
 pub(super) const NO_MASTER: &str = "no name server has told this slave where its master is";
 

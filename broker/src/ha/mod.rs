@@ -40,13 +40,24 @@ mod users;
 use std::sync::Arc;
 
 use bytes::Bytes;
+pub(crate) use forwarding::Forwarding;
+pub(crate) use frame::is_epoch_history;
+pub(crate) use machine_health::MachineFault;
+pub(crate) use master::{Master, MasterAddresses};
 use minimq_common::acl::AccessControl;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_remoting::Credentials;
-use minimq_store::{CommitLog, Epoch, LogRead, PhysicalOffset, Store, StoreError, internal};
+use minimq_store::repair::check::read_or_zeros;
+use minimq_store::{CommitLog, Epoch, LogRead, PhysicalOffset, Store, StoreError};
+pub(crate) use promotion::CATCH_UP_TIMEOUT;
+pub(crate) use repair_sources::{MAX_REPAIR_LEN, RepairAction, RepairSources, local_intact_copy};
+pub(crate) use role::Event;
+pub(crate) use role_files::{AssignedRole, RoleFiles};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+pub(crate) use transition::{Role, duplicate_master_message};
+pub(crate) use users::{ReplicatedUsers, RequestHash, UsersFolderLock};
 
 use crate::base::{Identity, Mutex, Peers, Timings, in_thread};
 use crate::config::BrokerConfig;
@@ -56,17 +67,6 @@ use crate::log::slaves::Slaves;
 use crate::metadata::{Metadata, Registration};
 use crate::state::{DelayQueue, GroupTable, OffsetTable, TopicTable};
 use crate::waiting::Waiting;
-
-pub(crate) use forwarding::Forwarding;
-pub(crate) use frame::is_epoch_history;
-pub(crate) use machine_health::MachineFault;
-pub(crate) use master::{Master, MasterAddresses};
-pub(crate) use promotion::CATCH_UP_TIMEOUT;
-pub(crate) use repair_sources::{MAX_REPAIR_LEN, RepairAction, RepairSources, local_intact_copy};
-pub(crate) use role::Event;
-pub(crate) use role_files::{AssignedRole, RoleFiles};
-pub(crate) use transition::{Role, duplicate_master_message};
-pub(crate) use users::{ReplicatedUsers, RequestHash, UsersFolderLock};
 
 /// Maximum number of log bytes sent or received at once. A chunk fits in the CPU cache while it is checked and copied.
 const CHUNK_LEN: i64 = 256 << 10;
@@ -158,7 +158,7 @@ async fn read_log_or_zeros(
         let end = log
             .max_offset()
             .min(log.next_file_start(PhysicalOffset(at)));
-        let bytes = internal::read_or_zeros(&log, at..end.get().min(at + max_len))?;
+        let bytes = read_or_zeros(&log, at..end.get().min(at + max_len))?;
         Ok((at >= log.min_offset().get()).then_some(bytes))
     })
     .await

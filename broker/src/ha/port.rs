@@ -9,14 +9,13 @@ use std::net::{SocketAddr, TcpListener};
 use std::os::unix::net as unix;
 use std::time::Duration;
 
+use minimq_remoting::Listener;
 use minimq_remoting::address::reserve;
-use minimq_remoting::internal::Listener;
 use tokio::io::AsyncReadExt;
 use tokio::net::{UnixListener, UnixStream};
 
-use crate::config::{BrokerConfig, BrokerRole};
-
 use super::Replication;
+use crate::config::{BrokerConfig, BrokerRole};
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -9,20 +9,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use minimq_protocol::body::MASTER_ID;
 use minimq_protocol::code::response;
 use minimq_protocol::header::HandOverRequest;
-use minimq_protocol::internal::MASTER_ID;
 use minimq_remoting::CallError;
 use tokio::time::Instant;
-
-use crate::base::{PeerError, Peers, Refusal, Scope, SetLookup, Target};
-use crate::config::{BrokerConfig, BrokerRole};
 
 use super::Replication;
 use super::master::NO_MASTER;
 use super::role::{Event, Phase};
 use super::role_files::{AssignedRole, ReplacedMaster};
 use super::transition::duplicate_master_message;
+use crate::base::{PeerError, Peers, Refusal, Scope, SetLookup, Target};
+use crate::config::{BrokerConfig, BrokerRole};
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 /// This is short, because a dead name server would delay the broker's start, and the other name servers have the same

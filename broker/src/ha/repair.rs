@@ -7,13 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_store::internal::{DamageState, DamagedPart};
-use minimq_store::{PhysicalOffset, StoreError, internal};
-
-use crate::base::may_block;
+use minimq_store::damage::list::{DamageState, DamagedPart};
+use minimq_store::repair::check::{check_reports, find_damage, give_up, repair};
+use minimq_store::{PhysicalOffset, StoreError};
 
 use super::repair_sources::{RepairAction, RepairSources};
 use super::{Replication, blocking};
+use crate::base::may_block;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
@@ -54,7 +54,7 @@ impl Replication {
         }
         let store = self.store.clone();
         // An error can be ignored: the slave checks the records too, and reports any damage.
-        let _ = blocking(move || internal::find_damage(&store, from..from + VERIFY_LEN)).await;
+        let _ = blocking(move || find_damage(&store, from..from + VERIFY_LEN)).await;
         let is_ahead_of_slave = |part: &DamagedPart| part.log_range().end > from;
         let decided = async {
             while self
@@ -78,7 +78,7 @@ impl Replication {
         damage.remove(&deleted_by_retention);
         if damage.has_reports() {
             let store = self.store.clone();
-            blocking(move || internal::check_reports(&store)).await?;
+            blocking(move || check_reports(&store)).await?;
         }
         let parts = damage.undecided();
         if parts.is_empty() {
@@ -99,7 +99,7 @@ impl Replication {
         for part in parts {
             match sources.decide(&part).await {
                 RepairAction::Copy(copy) => {
-                    may_block(|| internal::repair(&self.store, &part, &copy.patch))?;
+                    may_block(|| repair(&self.store, &part, &copy.patch))?;
                     tracing::warn!("{copy}");
                     // A `Waiting` part was found while the store was open, so the consume queues already have its
                     // messages. Any other part was found at startup, and only a restart adds its messages to the
@@ -117,7 +117,7 @@ impl Replication {
                     // The part may hold journal records, which a restart could no longer replay. Their changes are
                     // still in memory, so write a snapshot.
                     self.log.request_snapshot();
-                    may_block(|| internal::give_up(&self.store, &part))?;
+                    may_block(|| give_up(&self.store, &part))?;
                 }
             }
         }

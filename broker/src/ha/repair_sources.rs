@@ -8,21 +8,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use minimq_protocol::body::MASTER_ID;
 use minimq_protocol::code::response;
 use minimq_protocol::header::LONGEST_LOG_READ;
-use minimq_protocol::internal::MASTER_ID;
-use minimq_store::internal::{
-    DamageState, DamagedPart, Patch, first_intact_run, intact_len, next_intact_record,
-};
+use minimq_store::commit_log::resync::{first_intact_run, intact_len, next_intact_record};
+use minimq_store::damage::list::{DamageState, DamagedPart};
+use minimq_store::patch::Patch;
 use minimq_store::{PhysicalOffset, Store, StoreError, common_point};
 
+use super::epochs_of;
+use super::promotion::members_of_set;
 use crate::base::{LogHistory, PeerError, Peers, Target, may_block, name_servers_of};
 use crate::config::BrokerConfig;
 use crate::log::damage::awaiting_repair_message;
 use crate::log::records::read_bytes;
-
-use super::epochs_of;
-use super::promotion::members_of_set;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const MAX_REPAIR_LEN: i64 = 64 << 20;

@@ -17,17 +17,16 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use minimq_store::internal::last_reached_epoch;
+use minimq_store::epochs::last_reached_epoch;
 use minimq_store::{Beginning, Epoch, PhysicalOffset, StoreError, StoreRole, common_point};
 use tokio::time::Instant;
-
-use crate::base::{LogStream, Mutex};
 
 use super::copy::{CopyError, CopySession, TIMEOUT};
 use super::exchange::{ConnectionError, FrameReader, send};
 use super::frame::{Data, Frame, MasterLog};
 use super::range::{CopyStart, INITIAL_COMPARE_LEN, LogBounds};
 use super::{CHUNK_LEN, Replication, blocking, read_log};
+use crate::base::{LogStream, Mutex};
 
 /// How long the master waits for further offers after the first one, because the first slave may have lost power too.
 /// Slaves try to connect once a second. This must be shorter than [`TIMEOUT`], after which a slave gives up on its
@@ -219,7 +218,7 @@ impl Replication {
 
 #[cfg(test)]
 mod tests {
-    use minimq_protocol::internal::epoch::next_generation;
+    use minimq_protocol::replication::epoch::next_generation;
 
     use super::*;
 

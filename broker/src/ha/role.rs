@@ -30,8 +30,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use minimq_protocol::internal::MASTER_ID;
-use minimq_protocol::internal::epoch::generation;
+use minimq_protocol::body::MASTER_ID;
+use minimq_protocol::replication::epoch::generation;
 use minimq_store::Beginning;
 
 use super::master::MasterAddresses;
@@ -551,12 +551,11 @@ impl RoleMachine {
 
 #[cfg(test)]
 mod tests {
-    use minimq_protocol::internal::epoch::next_generation;
-
-    use crate::base::LEASE;
-    use crate::config::BrokerRole;
+    use minimq_protocol::replication::epoch::next_generation;
 
     use super::*;
+    use crate::base::LEASE;
+    use crate::config::BrokerRole;
 
     const NOW: Duration = Duration::from_secs(100);
 

@@ -21,13 +21,12 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use fastrand::Rng;
-use minimq_protocol::acl_signature::Proof;
+use minimq_protocol::wire::signature::Proof;
 use minimq_store::{Beginning, EpochsContent, Member, PhysicalOffset};
-
-use crate::log::slaves::in_sync::{InSync, SyncInputs};
 
 use super::frame::{Data, Frame, Join, MasterLog};
 use super::range::{CopyStart, LogBounds, LogMismatch};
+use crate::log::slaves::in_sync::{InSync, SyncInputs};
 
 const BROKERS: usize = 3;
 const STEPS: usize = 1_000;

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use minimq_common::acl::AccessControl;
-use minimq_protocol::acl_signature::Proof;
+use minimq_protocol::wire::signature::Proof;
 
 /// The credentials that a mini-MQ slave presented in the handshake.
 pub(super) struct SlaveAccount {

@@ -20,22 +20,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use minimq_common::config::Config;
-use minimq_protocol::internal::MASTER_ID;
-use minimq_protocol::internal::health::Deployment;
+use minimq_protocol::body::MASTER_ID;
 use minimq_protocol::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC};
-use minimq_store::internal::may_have_lost_its_end;
+use minimq_protocol::report::health::Deployment;
 use minimq_store::{QueueOffset, Refusal as StoreRefusal, StoreError};
 use tokio::sync::{Notify, watch};
-
-use crate::base::{Mutex, Refusal, boot_time, in_thread, may_block};
-use crate::config::{BrokerConfig, BrokerRole, WhenAlone};
-use crate::log::exports::OFFSETS;
-use crate::state::{HANDLED_GROUP, Tables};
 
 use super::master::MasterAddresses;
 use super::role::{Action, Event, Phase, RoleMachine};
 use super::role_files::RoleFiles;
 use super::{Replication, blocking, majority};
+use crate::base::{Mutex, Refusal, boot_time, in_thread, may_block};
+use crate::config::{BrokerConfig, BrokerRole, WhenAlone};
+use crate::log::exports::OFFSETS;
+use crate::state::{HANDLED_GROUP, Tables};
 
 /// How long a new master waits for the old one's answer, and an old master for its last fsync.
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(1);
@@ -537,7 +535,7 @@ impl Replication {
         // Record a fork if the log may have lost its end. If the log has grown since the broker started, another member
         // has supplied that end, and there is no fork.
         let recovered_end = self.store.log_store().report().end.get();
-        if may_have_lost_its_end(&self.store) && !is_empty && self.log.end() == recovered_end {
+        if self.store.may_have_lost_its_end() && !is_empty && self.log.end() == recovered_end {
             self.positions.record_fork();
         }
         // A consumer offset can lie beyond the end of its queue in two cases. It came from a file that is newer than

@@ -5,14 +5,12 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use minimq_protocol::message::split_records;
-use minimq_store::internal::{TieredQueue, store_time_at};
 use minimq_store::{Blocking, GetRequest, QueueOffset};
 use tokio::time::Instant;
 
 use super::Measurement;
 use crate::consume::positions::Backlog;
-use crate::selector::PullFilter;
-use crate::selector::PullMatcher;
+use crate::selector::{PullFilter, PullMatcher};
 use crate::services::Broker;
 
 /// Time budget of `fill_oldest_message_ages`. The largest lags are read first, so the ages of smaller lags may stay
@@ -81,7 +79,10 @@ fn first_matching_offset(broker: &Broker, measurement: &Measurement<'_>, backlog
         return offset;
     };
     // Scan only the offsets that are on the local disk, not those in the archive.
-    let local_offsets = TieredQueue::of(&broker.store, topic, queue_id)
+    let local_offsets = broker
+        .store
+        .reader()
+        .tiered_queue(topic, queue_id)
         .local()
         .start..backlog.end;
     let deadline = Instant::now() + SCAN_TIMEOUT;
@@ -121,7 +122,7 @@ fn store_time(broker: &Broker, topic: &str, queue_id: i32, offset: i64) -> Optio
     queue
         .and_then(|queue| queue.entry(offset).ok()?)
         .filter(|entry| !entry.is_filler())
-        .and_then(|entry| store_time_at(store, entry.physical_offset))
+        .and_then(|entry| store.store_time_at(entry.physical_offset))
         .or_else(|| {
             broker
                 .archive_reads

@@ -6,14 +6,13 @@ mod age;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use minimq_protocol::internal::lag::Flow;
+pub(crate) use age::fill_oldest_message_ages;
+use minimq_protocol::report::lag::Flow;
 
 use crate::consume::positions::{Backlog, LagSample};
 use crate::selector::PullFilter;
 use crate::services::Broker;
 use crate::state::MAX_QUEUES;
-
-pub(crate) use age::fill_oldest_message_ages;
 
 /// The topics in which a group has offsets or to which its members subscribe now, and its retry topic if that has
 /// unfinished messages.

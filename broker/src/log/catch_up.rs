@@ -14,13 +14,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use minimq_protocol::body::{TopicConfig, TopicConfigWrapper};
-use minimq_protocol::internal::catalog::entries::Placement;
+use minimq_protocol::catalog::entries::Placement;
 use minimq_protocol::name::AUTO_CREATE_TOPIC;
 
+use super::Log;
 use crate::base::OrderedWatch;
 use crate::state::{CatalogCopy, system_topics};
-
-use super::Log;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {

@@ -2,13 +2,12 @@
 //!
 //! Each copy carries an `Origin`, which tells the journal that its original no longer waits.
 
-use minimq_store::{AppendMessage, AppendOutcome, Author, internal};
+use minimq_store::{AppendMessage, AppendOutcome, Author};
 
+use super::Log;
 use crate::base::Refusal;
 use crate::log::journal::{Origin, StoreLog, Writer};
 use crate::log::records::append;
-
-use super::Log;
 
 /// Which limit of disk usage applies when the copy of a waiting message is appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +55,8 @@ impl Log {
             DiskAllowance::AboveLimit | DiskAllowance::Reserve => Author::Timer,
         };
         // This flag is store-wide. No other thread can append a copy meanwhile, because that requires `writer`.
-        internal::set_timer_may_use_reserve(&self.store, allowance == DiskAllowance::Reserve);
+        self.store
+            .set_timer_may_use_reserve(allowance == DiskAllowance::Reserve);
         let outcomes = append(&self.store, author, copies);
         for (copy, outcome) in copies.iter().zip(&outcomes) {
             let Ok(stored) = outcome else { continue };

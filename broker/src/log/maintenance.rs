@@ -8,12 +8,11 @@
 use std::sync::atomic::Ordering;
 
 use minimq_protocol::name::JOURNAL_TOPIC;
-use minimq_store::{PhysicalOffset, internal};
-
-use crate::base::Refusal;
-use crate::log::journal::{Activity, Gap, StoreLog, Writer};
+use minimq_store::PhysicalOffset;
 
 use super::Log;
+use crate::base::Refusal;
+use crate::log::journal::{Activity, Gap, StoreLog, Writer};
 
 /// The disk counts as nearly full if it has room for fewer than this many log files.
 const LOW_SPACE_FILES: i64 = 4;
@@ -146,7 +145,7 @@ impl Log {
     /// snapshot.
     fn will_soon_block_retention(&self, writer: &Writer<'_, StoreLog>) -> bool {
         let log = self.store.log();
-        internal::free_log_bytes(&self.store) < LOW_SPACE_FILES * log.file_size()
+        self.store.free_log_bytes() < LOW_SPACE_FILES * log.file_size()
             && writer.has_snapshot_below(log.next_file_start(log.min_offset()).get())
     }
 

@@ -23,27 +23,25 @@ mod standby;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 
-use minimq_common::clock::Clock;
-use minimq_common::config::Config;
-use minimq_protocol::internal::standby::FENCED;
-use minimq_protocol::refusal::RefusalKind;
-use minimq_store::{AppendError, Shut, Store};
-
-use crate::base::{Mutex, Refusal};
-use crate::config::BrokerConfig;
-use crate::state::Tables;
-
-use freshness::Freshness;
-use journal::{Journal, StoreLog, Writer};
-use slaves::Slaves;
-
 pub(crate) use catch_up::{CatalogCatchUp, Phase};
 pub(crate) use complete::restore_from_exports;
 pub(crate) use copies::DiskAllowance;
 pub(crate) use durable::{Durability, DurabilityWait, PendingChange, WaitOutcome};
 pub(crate) use expiry_clock::ExpiryClock;
+use freshness::Freshness;
 pub(crate) use import::import_files;
+use journal::{Journal, StoreLog, Writer};
+use minimq_common::clock::Clock;
+use minimq_common::config::Config;
+use minimq_protocol::refusal::RefusalKind;
+use minimq_protocol::replication::standby::FENCED;
+use minimq_store::{AppendError, Shut, Store};
 pub(crate) use purged::is_target_topic_deleted;
+use slaves::Slaves;
+
+use crate::base::{Mutex, Refusal};
+use crate::config::BrokerConfig;
+use crate::state::Tables;
 
 pub(crate) struct Log {
     config: Arc<Config<BrokerConfig>>,
@@ -85,7 +83,7 @@ impl Log {
             until_restart: false,
         };
         let is_fenced = journal.tables().catalog.is_fenced.clone();
-        minimq_store::internal::install_fence(&store, is_fenced, refusal_while_fenced);
+        store.install_fence(is_fenced, refusal_while_fenced);
         Self {
             standby: standby::StandbyWatch::new(clock.clone()),
             expiry_clock: ExpiryClock::open(config.clone(), clock.clone(), store.clone(), &journal),

@@ -3,17 +3,16 @@
 //!
 //! A waiting message names its target topic in the property `REAL_TOPIC`.
 
-use minimq_protocol::properties::name as property;
-use minimq_protocol::timer::added;
+use minimq_protocol::message::properties::name as property;
+use minimq_protocol::message::timer::added;
 use minimq_protocol::{MessageView, name};
-use minimq_store::{PhysicalOffset, Store, internal};
-
-use crate::base::Refusal;
-use crate::state::ArchiveEdit;
+use minimq_store::{PhysicalOffset, Store};
 
 use super::journal::first_half_offset;
 use super::records::is_below_low_watermark;
 use super::{Log, PendingChange};
+use crate::base::Refusal;
+use crate::state::ArchiveEdit;
 
 impl Log {
     /// Makes a purge final in the archive, after the caller has raised the topic's low watermark. This ends the grace
@@ -48,11 +47,10 @@ impl Log {
         let tables = self.tables();
         let log_offset = message.physical_offset();
         let Some(is_wait_over) = self.is_wait_over(message) else {
-            return internal::is_topic_deleted(
-                &self.store,
-                message.topic(),
-                PhysicalOffset(log_offset),
-            ) || is_below_low_watermark(&self.store, message);
+            return self
+                .store
+                .is_topic_deleted(message.topic(), PhysicalOffset(log_offset))
+                || is_below_low_watermark(&self.store, message);
         };
         let target_topic = message.properties().get(property::REAL_TOPIC);
         is_target_topic_deleted(message, &self.store)
@@ -89,7 +87,7 @@ impl Log {
 pub(crate) fn is_target_topic_deleted(record: &MessageView, store: &Store) -> bool {
     let properties = record.properties();
     let log_offset = PhysicalOffset(record.physical_offset());
-    let is_deleted = |topic| internal::is_topic_deleted(store, topic, log_offset);
+    let is_deleted = |topic| store.is_topic_deleted(topic, log_offset);
     // `added` searches the properties from the end, where the broker appends its own.
     added(properties, property::REAL_TOPIC).is_some_and(|topic| {
         is_deleted(topic)

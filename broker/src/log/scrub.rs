@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use minimq_common::config::Config;
 use minimq_store::Store;
-use minimq_store::internal::ScrubPass;
+use minimq_store::scrub::ScrubPass;
 use tokio::task::JoinError;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;

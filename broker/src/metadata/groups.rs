@@ -4,16 +4,15 @@ use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
 use minimq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
-use minimq_protocol::internal::attributes::Owner;
-use minimq_protocol::internal::limits::check_group;
 use minimq_protocol::name;
-
-use crate::base::Refusal;
-use crate::log::PendingChange;
-use crate::state::Change;
+use minimq_protocol::settings::attributes::Owner;
+use minimq_protocol::settings::limits::check_group;
 
 use super::Metadata;
 use super::new_groups::check_new_name;
+use crate::base::Refusal;
+use crate::log::PendingChange;
+use crate::state::Change;
 
 impl Metadata {
     /// Creates or updates groups, after validating all of them. Returns the change to wait for, and whether a retry

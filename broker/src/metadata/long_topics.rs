@@ -5,14 +5,13 @@
 //! messages are archived.
 
 use minimq_protocol::body::TopicConfig;
-use minimq_protocol::internal::attributes::RESERVE_TIME;
 use minimq_protocol::name;
+use minimq_protocol::settings::attributes::RESERVE_TIME;
 
+use super::Metadata;
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
 use crate::state::{ArchiveEdit, Change, topic_retention_hours};
-
-use super::Metadata;
 
 impl Metadata {
     /// Validates a topic whose `reserve.time` a request has set or removed. Returns the update of the archive table, if

@@ -27,7 +27,7 @@ use crate::log::journal::{StoreLog, Writer};
 use crate::state::{Change, GroupTable, TopicTable, system_groups, system_topics};
 use crate::statistics::Stats;
 
-pub use new_topics::Wanted;
+pub(crate) use new_topics::Wanted;
 pub(crate) use new_topics::retry_topic_flag;
 pub(crate) use permissions::FAQ;
 pub(crate) use registration::{REGISTRATION_WAIT, Registration};

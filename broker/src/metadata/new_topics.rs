@@ -3,17 +3,16 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::is_retry_or_dlq_topic;
+use minimq_common::acl::is_retry_or_dlq_topic;
 use minimq_protocol::body::TopicConfig;
+use minimq_protocol::catalog::entries::TopicEntry;
+use minimq_protocol::catalog::setting::Kind;
 use minimq_protocol::code::response;
-use minimq_protocol::internal::catalog::entries::TopicEntry;
-use minimq_protocol::internal::catalog::setting::Kind;
 use minimq_protocol::{name, perm};
 
+use super::Metadata;
 use crate::base::Refusal;
 use crate::state::{Change, MAX_QUEUES};
-
-use super::Metadata;
 
 /// Bit of `topicSysFlag`: the topic was created by a producer in unit mode.
 const UNIT: i32 = 1;
@@ -22,7 +21,7 @@ const UNIT_SUBSCRIPTION: i32 = 2;
 
 /// The fields of a send request from which its topic is created if it does not exist.
 #[derive(Debug, Clone, Copy)]
-pub struct Wanted<'a> {
+pub(crate) struct Wanted<'a> {
     /// The topic to create.
     pub topic: &'a str,
     /// The template, whose settings the new topic inherits. Normally `TBW102`.

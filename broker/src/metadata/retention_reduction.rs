@@ -5,20 +5,19 @@
 //! To shorten the retention of an archived topic, a request must lower both the configured and the recorded retention.
 //! The request first computes its reductions, while the old values still apply, and then writes the new values.
 
-use minimq_common::acl::internal::{AccessLevel, Rights};
+use minimq_common::acl::{AccessLevel, Rights};
 use minimq_common::config::{Reading, Section};
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::body::{Attributes, TopicConfig};
-use minimq_protocol::internal::attributes::RESERVE_TIME;
 use minimq_protocol::name;
+use minimq_protocol::settings::attributes::RESERVE_TIME;
 
+use super::Metadata;
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
 use crate::log::PendingChange;
 use crate::log::journal::{StoreLog, Writer};
 use crate::state::{Change, topic_retention_hours};
-
-use super::Metadata;
 
 pub(crate) struct RetentionReduction {
     pub(crate) topic: String,

@@ -3,17 +3,16 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::body::{Attributes, TopicConfig};
-use minimq_protocol::internal::attributes::{Owner, RESERVE_TIME};
-use minimq_protocol::internal::limits::check_topic;
 use minimq_protocol::name;
+use minimq_protocol::settings::attributes::{Owner, RESERVE_TIME};
+use minimq_protocol::settings::limits::check_topic;
 
+use super::{Metadata, changes_retention};
 use crate::base::Refusal;
 use crate::log::PendingChange;
 use crate::state::Change;
-
-use super::{Metadata, changes_retention};
 
 impl Metadata {
     /// Refuses invalid topic names and the names of system topics.

@@ -6,12 +6,12 @@ use std::fmt;
 
 use minimq_common::monitoring::Series;
 use minimq_protocol::body::ConsumeType;
-use minimq_protocol::{name, version};
-
-use crate::clients::Member;
-use crate::services::Broker;
+use minimq_protocol::name;
+use minimq_protocol::wire::version;
 
 use super::bool_label;
+use crate::clients::Member;
+use crate::services::Broker;
 
 /// A client's language and version, as label values in the format of RocketMQ 5.x.
 fn language_and_version(member: &Member) -> (String, String) {

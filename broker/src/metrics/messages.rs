@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::Ordering;
 
-use minimq_common::acl::internal::is_retry_or_dlq_topic;
+use minimq_common::acl::is_retry_or_dlq_topic;
 use minimq_common::monitoring::{Histogram, Series};
 use minimq_protocol::name;
 
+use super::{bool_label, is_system};
 use crate::services::Broker;
 use crate::statistics::{FINISH_ENDS_S, Kind, SIZE_ENDS, Sizes, Transactions};
-
-use super::{bool_label, is_system};
 
 /// The pseudo consumer group under which RocketMQ 5.x reports the delivery of delayed messages.
 const SCHEDULE_GROUP: &str = "SCHEDULE_CONSUMER";

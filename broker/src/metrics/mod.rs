@@ -21,12 +21,11 @@ mod timers;
 use std::fmt;
 
 use minimq_common::monitoring::{Monitored, Series, Trouble};
-use minimq_protocol::internal::health::ProblemList;
 use minimq_protocol::name;
+use minimq_protocol::report::health::ProblemList;
+pub(crate) use start::{StartupStatus, start_monitoring};
 
 use crate::services::Broker;
-
-pub(crate) use start::{StartupStatus, start_monitoring};
 
 type Collector = fn(&Broker, &mut Series<'_>) -> fmt::Result;
 

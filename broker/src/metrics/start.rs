@@ -58,7 +58,7 @@ pub(crate) fn start_monitoring(
         kind: "broker",
         id: config.broker.broker_name.clone(),
     };
-    Monitoring::start_with(
+    Monitoring::start(
         &config.monitoring,
         (config.metrics_port, config.server_tls()),
         node,

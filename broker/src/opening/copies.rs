@@ -9,15 +9,18 @@
 use std::cell::LazyCell;
 use std::ops::Range;
 
-use minimq_store::internal::{self, DamageState, DoubtfulEnd, Patch};
+use minimq_store::commit_log::resync::intact_len;
+use minimq_store::damage::list::DamageState;
+use minimq_store::patch::Patch;
+use minimq_store::repair::check::give_up;
+use minimq_store::repair::end::DoubtfulEnd;
 use minimq_store::{PhysicalOffset, Store, StoreError, StoreRole};
 use tokio::runtime::Handle;
 
+use super::{Opened, Opener};
 use crate::base::StartError;
 use crate::ha::{MAX_REPAIR_LEN, RepairAction, RepairSources, local_intact_copy};
 use crate::log::journal::GapCause;
-
-use super::{Opened, Opener};
 
 impl Opener<'_> {
     /// Fetches any intact records that another member has after the end of the local log, within the same log file.
@@ -35,7 +38,7 @@ impl Opener<'_> {
             members.copy_of(&range).await
         };
         let mut copy = Handle::current().block_on(search)?;
-        let len @ 1.. = internal::intact_len(&copy.patch.bytes, at, log.file_size()) else {
+        let len @ 1.. = intact_len(&copy.patch.bytes, at, log.file_size()) else {
             return None;
         };
         copy.patch.bytes.truncate(len);
@@ -83,7 +86,7 @@ impl Opener<'_> {
                         part.log_range().start
                     )));
                 }
-                internal::give_up(&opened.store, &part)?;
+                give_up(&opened.store, &part)?;
             }
         }
     }
@@ -106,7 +109,7 @@ impl Opener<'_> {
                     patches.push(copy.patch);
                 }
                 RepairAction::GiveUp if self.store_config.role == StoreRole::Master => {
-                    internal::give_up(&opened.store, &part)?
+                    give_up(&opened.store, &part)?
                 }
                 // Left undecided: the running broker keeps asking the other members.
                 RepairAction::GiveUp | RepairAction::Wait(_) => {}

@@ -17,8 +17,12 @@ mod unlisted;
 use std::sync::Arc;
 
 use minimq_store::damage::DamageList;
-use minimq_store::internal::{self, Patch};
+use minimq_store::patch::{Patch, apply_patches};
+use minimq_store::repair::end::undo_unused_epoch;
 use minimq_store::{RecoveryProgress, Store, StoreConfig, StoreError};
+#[cfg(test)]
+pub(crate) use repair::repair_in;
+pub use repair::repair_journal;
 use tokio::runtime::Handle;
 
 use crate::base::{Environment, Peers, StartError};
@@ -30,10 +34,6 @@ use crate::log::journal::{Gap, GapCause, Journal, StoreLog};
 use crate::log::{import_files, restore_from_exports};
 use crate::selector::registered::RegisteredFilters;
 use crate::state::Tables;
-
-#[cfg(test)]
-pub(crate) use repair::repair_in;
-pub use repair::repair_journal;
 
 const MAX_LISTED_GAPS: usize = 5;
 
@@ -117,7 +117,7 @@ impl Opener<'_> {
 
     fn reopen_with(&mut self, opened: Opened, patches: &[Patch]) -> Result<Opened, StartError> {
         opened.close()?;
-        internal::apply_patches(&self.store_config, &self.environment.disk, patches)?;
+        apply_patches(&self.store_config, &self.environment.disk, patches)?;
         self.open_once()
     }
 
@@ -194,7 +194,7 @@ impl Opened {
     fn close(self) -> Result<(), StoreError> {
         // Opening as a master has begun a new epoch at the end of the log. Undo that, because a repair may append older
         // records there, which must not count as part of the new epoch.
-        internal::undo_unused_epoch(&self.store)?;
+        undo_unused_epoch(&self.store)?;
         if self.store.log_store().report().clean {
             self.store.close()
         } else {

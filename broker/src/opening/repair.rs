@@ -2,14 +2,15 @@
 //! next start rebuilds topics, groups and offsets despite them. Nothing is appended to the log, since only a master may
 //! do that.
 
-use minimq_store::internal::DamageState;
-use minimq_store::{StoreConfig, StoreRole, internal};
+use minimq_store::damage::list::DamageState;
+use minimq_store::repair::check::give_up;
+use minimq_store::sizes::shorter_log_files;
+use minimq_store::{StoreConfig, StoreRole};
 
+use super::{Opener, gap_from_later_release};
 use crate::base::{Environment, Peers, StartError, client_of};
 use crate::config::BrokerConfig;
 use crate::requests::outgoing::RemotePeers;
-
-use super::{Opener, gap_from_later_release};
 
 /// Repairs the journal and returns the lines of a report for the operator. Blocks on the disk and on other brokers.
 pub fn repair_journal(config: &BrokerConfig) -> Result<Vec<String>, StartError> {
@@ -21,7 +22,7 @@ pub fn repair_journal(config: &BrokerConfig) -> Result<Vec<String>, StartError> 
         )));
     }
     let environment = Environment::default();
-    if let Some(len) = internal::shorter_log_files(&config.store_config(), &*environment.disk)? {
+    if let Some(len) = shorter_log_files(&config.store_config(), &*environment.disk)? {
         return Err(StartError::Setting(format!(
             "the log in {} has files of {len} bytes, and these options would make them longer: add `--set \
              mappedFileSizeCommitLog={len}`",
@@ -86,7 +87,7 @@ pub(crate) fn repair_in(
             {
                 match damaged_range.state {
                     DamageState::LostEnd => opener.leave_truncated_tail_to_replication(&opened)?,
-                    _ => internal::give_up(&opened.store, &damaged_range)?,
+                    _ => give_up(&opened.store, &damaged_range)?,
                 }
             }
         }

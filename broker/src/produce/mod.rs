@@ -12,11 +12,15 @@ mod topic_rules;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+pub(crate) use confirmation::{Confirmation, Wait};
 use minimq_common::clock::Clock;
 use minimq_protocol::code::response;
-use minimq_protocol::delay_level::DelayLevels;
+use minimq_protocol::message::delay_level::DelayLevels;
 use minimq_protocol::name::TRANS_HALF_TOPIC;
 use minimq_store::{AppendMessage, AppendOutcome, Appended, Store};
+pub(crate) use plan::{Plan, Planner, RECONSUME_LIMIT_VERSION, SendMessage};
+pub(crate) use properties::rewrite;
+pub(crate) use receipt::{MessageIds, Receipt};
 
 use crate::base::{Identity, Refusal, may_block};
 use crate::config::BrokerConfig;
@@ -27,13 +31,6 @@ use crate::metadata::Metadata;
 use crate::state::TopicTable;
 use crate::statistics::Stats;
 use crate::waiting::Waiting;
-
-pub(crate) use plan::Planner;
-
-pub(crate) use confirmation::{Confirmation, Wait};
-pub(crate) use plan::{Plan, RECONSUME_LIMIT_VERSION, SendMessage};
-pub(crate) use properties::rewrite;
-pub(crate) use receipt::{MessageIds, Receipt};
 
 pub(crate) struct Sends {
     pub(crate) identity: Arc<Identity>,

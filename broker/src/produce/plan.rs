@@ -11,17 +11,19 @@ use std::sync::Arc;
 
 use minimq_protocol::body::{TopicConfig, TopicFilterType};
 use minimq_protocol::code::response;
-use minimq_protocol::header::SendMessageRequest;
-use minimq_protocol::internal::BORN_TIMES_FIELD;
-use minimq_protocol::internal::dedup::{DEDUP_MARK, SentId};
-use minimq_protocol::properties::{
+use minimq_protocol::header::{BORN_TIMES_FIELD, SendMessageRequest};
+use minimq_protocol::message::batch;
+use minimq_protocol::message::dedup::{DEDUP_MARK, SentId};
+use minimq_protocol::message::properties::{
     MAX_PROPERTIES_LEN, Properties, PropertiesBuf, name as property,
 };
+use minimq_protocol::message::sys_flag::message as message_flag;
 use minimq_protocol::refusal::RefusalKind;
-use minimq_protocol::sys_flag::message as message_flag;
-use minimq_protocol::{batch, name, perm};
+use minimq_protocol::{name, perm};
 use minimq_store::AppendMessage;
 
+use super::properties::rewrite;
+use super::{Sends, topic_rules};
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
 use crate::dedup::{self, Rule};
@@ -30,9 +32,6 @@ use crate::log::records::{
 };
 use crate::metadata::Wanted;
 use crate::waiting::{refuse_timer, validated_due_ms};
-
-use super::properties::rewrite;
-use super::{Sends, topic_rules};
 
 /// The first client version whose `maxReconsumeTimes` header is honoured (V3_4_9).
 pub(crate) const RECONSUME_LIMIT_VERSION: i32 = 121;

@@ -5,9 +5,9 @@
 use std::ops::Range;
 
 use minimq_protocol::header::is_true;
-use minimq_protocol::internal::dedup::DEDUP_ID;
-use minimq_protocol::properties::{NAME_SEPARATOR, PAIR_SEPARATOR, name, priority_of};
-use minimq_protocol::timer::{WISHES as TIMER_PROPERTY_NAMES, Wish as TimerProperty};
+use minimq_protocol::message::dedup::DEDUP_ID;
+use minimq_protocol::message::properties::{NAME_SEPARATOR, PAIR_SEPARATOR, name, priority_of};
+use minimq_protocol::message::timer::{WISHES as TIMER_PROPERTY_NAMES, Wish as TimerProperty};
 
 use crate::base::Refusal;
 use crate::waiting::invalid_timer_value;

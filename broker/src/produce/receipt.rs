@@ -1,18 +1,17 @@
 //! Builds the content of the answer to a send from the store's append results.
 
-use minimq_protocol::internal::dedup::Placement;
-use minimq_protocol::message_id::{MAX_ID_LEN, OffsetId};
+use minimq_protocol::message::dedup::Placement;
+use minimq_protocol::message::id::{MAX_ID_LEN, OffsetId};
+use minimq_protocol::message::properties::Properties;
+use minimq_protocol::message::properties::name::UNIQ_KEY;
+use minimq_protocol::message::timer::RecallHandle;
 use minimq_protocol::name::TRANS_HALF_TOPIC;
-use minimq_protocol::properties::Properties;
-use minimq_protocol::properties::name::UNIQ_KEY;
-use minimq_protocol::timer::RecallHandle;
 use minimq_store::{AppendError, AppendOutcome, AppendResult};
 
+use super::{Plan, Sends};
 use crate::base::{Identity, Refusal};
 use crate::dedup::{Skip, Skipped};
 use crate::log::records::append_refusal;
-
-use super::{Plan, Sends};
 
 #[derive(Debug)]
 pub(crate) struct Receipt {

@@ -2,14 +2,13 @@
 //! broker set is being drained for removal. Taking the queues out of the topic's route is not enough, because producers
 //! cache routes for 30 s.
 
-use minimq_common::acl::internal::is_retry_or_dlq_topic;
-use minimq_protocol::internal::catalog::entries::SetState;
+use minimq_common::acl::is_retry_or_dlq_topic;
+use minimq_protocol::catalog::entries::SetState;
 use minimq_protocol::name;
 use minimq_protocol::refusal::RefusalKind;
 
-use crate::base::Refusal;
-
 use super::Sends;
+use crate::base::Refusal;
 
 impl Sends {
     /// A draining set always accepts retries, dead letters and replies. It accepts other sends only to existing topics,

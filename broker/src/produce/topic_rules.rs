@@ -4,10 +4,11 @@
 use minimq_protocol::body::TopicConfig;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{SendMessageRequest, is_true};
-use minimq_protocol::properties::{Properties, name as property};
+use minimq_protocol::message::batch;
+use minimq_protocol::message::properties::{Properties, name as property};
+use minimq_protocol::message::timer::WISHES as TIMER_PROPERTY_NAMES;
 use minimq_protocol::refusal::RefusalKind;
-use minimq_protocol::timer::WISHES as TIMER_PROPERTY_NAMES;
-use minimq_protocol::{batch, name, perm};
+use minimq_protocol::{name, perm};
 
 use crate::base::Refusal;
 

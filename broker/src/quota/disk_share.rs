@@ -53,7 +53,7 @@ impl Quotas {
             return None;
         }
         let log = self.store.log();
-        let room = minimq_store::internal::room_below_disk_limit(&self.store)?;
+        let room = self.store.room_below_disk_limit()?;
         let space = LogSpace {
             used: log.max_offset().get() - log.min_offset().get().max(0),
             room: i64::try_from(room).ok()?,

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use minimq_store::Store;
-use minimq_store::internal::QueueUsage;
+use minimq_store::consume_queue::usage::QueueUsage;
 use tokio::time::Instant;
 
 use super::meter::Meter;

@@ -9,22 +9,21 @@ mod sending;
 
 use std::sync::Arc;
 
+pub(crate) use consuming::Grant;
+use disk_share::DiskShare;
+pub(crate) use meter::Exceeded;
+use meter::{Limit, Meter};
 use minimq_protocol::body::{Attributes, QuotaUsage};
-use minimq_protocol::internal::attributes::{
+use minimq_protocol::settings::attributes::{
     Attribute, CONSUME_RATE, LOG_BYTES, Owner, SEND_BYTES, SEND_RATE,
 };
 use minimq_store::Store;
+pub(crate) use sending::SendQuotas;
 use tokio::time::Instant;
 
 use crate::base::{HashMap, Refusal, RwLock};
 use crate::log::{Log, PendingChange};
 use crate::state::Change;
-
-pub(crate) use consuming::Grant;
-use disk_share::DiskShare;
-pub(crate) use meter::Exceeded;
-use meter::{Limit, Meter};
-pub(crate) use sending::SendQuotas;
 
 /// Maximum number of accounts with quotas. Needed because deleting an account does not delete its quota.
 const MAX_ACCOUNTS: usize = 10_000;

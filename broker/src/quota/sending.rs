@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::is_retry_or_dlq_topic;
-use minimq_protocol::batch;
+use minimq_common::acl::is_retry_or_dlq_topic;
 use minimq_protocol::header::SendMessageRequest;
+use minimq_protocol::message::batch;
 use tokio::time::Instant;
 
 use super::meter::{Exceeded, Meter, check_all};

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use minimq_common::acl::internal::is_retry_or_dlq_topic;
+use minimq_common::acl::is_retry_or_dlq_topic;
 use minimq_protocol::body::TopicConfig;
-use minimq_protocol::internal::catalog::entries::SetState;
+use minimq_protocol::catalog::entries::SetState;
 use minimq_protocol::{name, perm};
 
 /// `topics` is the table to be registered. The broker's stored topics are not changed.

@@ -19,14 +19,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
-use minimq_protocol::body::{RegisterBrokerBody, TopicConfig, TopicConfigWrapper, TopicFilterType};
-use minimq_protocol::crc::body_crc;
+use minimq_protocol::body::{
+    MASTER_ID, RegisterBrokerBody, TopicConfig, TopicConfigWrapper, TopicFilterType,
+};
 use minimq_protocol::header::{
     QueryDataVersionRequest, RegisterBrokerRequest, UnRegisterBrokerRequest,
 };
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::message::crc::body_crc;
 use minimq_protocol::perm;
 use minimq_remoting::Client;
+use name_servers::{CallOutcome, FIRST_ANSWER_TIMEOUT, NameServers};
 use tokio::sync::{Mutex, Notify, OnceCell};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -43,8 +45,6 @@ use crate::ha::{Master, Role};
 use crate::log::Log;
 use crate::metadata::Registration;
 use crate::state::{Change, TopicTable};
-
-use name_servers::{CallOutcome, FIRST_ANSWER_TIMEOUT, NameServers};
 
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a shutdown waits for the answers to registrations in flight.

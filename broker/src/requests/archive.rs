@@ -3,19 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::body::ArchiveStatus;
 use minimq_protocol::header::{
     ArchiveOrphansRequest, GetArchiveStatusRequest, RecoverExpiredRequest, VerifyArchiveRequest,
 };
-use minimq_store::internal::TieredQueue;
 use tokio::runtime::Handle;
 
+use super::context::{Handled, success};
 use crate::base::Refusal;
 use crate::services::Broker;
-
-use super::context::{Handled, success};
 
 fn require_topic(broker: &Broker, topic: Option<&str>) -> Result<(), Refusal> {
     match topic.filter(|topic| !broker.topics.contains(topic)) {
@@ -72,7 +70,7 @@ pub(super) fn status(broker: &Arc<Broker>, request: &Command, rights: &Rights) -
 fn local_first_ms(broker: &Broker, topic: &str) -> Result<Option<i64>, Refusal> {
     let mut first_times = Vec::new();
     for queue in broker.store.queues().of_topic(topic) {
-        let tiered_queue = TieredQueue::of(&broker.store, topic, queue.queue_id());
+        let tiered_queue = broker.store.reader().tiered_queue(topic, queue.queue_id());
         first_times.extend(tiered_queue.local_time(queue.min_offset())?);
     }
     Ok(first_times.into_iter().min())

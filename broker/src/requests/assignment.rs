@@ -9,16 +9,15 @@ use minimq_protocol::body::{
     Assignment, Assignments, MessageModel, MessageQueue, QueryAssignmentRequest, SetModeRequest,
     TopicRouteData,
 };
+use minimq_protocol::catalog::entries::ConsumeMode;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::catalog::entries::ConsumeMode;
 use minimq_protocol::{Command, name, perm};
-
-use crate::base::{Refusal, spawn};
-use crate::services::Broker;
-use crate::state::MAX_QUEUES;
 
 use super::context::{Handled, RequestContext, success};
 use super::settings::SettingChange;
+use crate::base::{Refusal, name_servers_of, spawn};
+use crate::services::Broker;
+use crate::state::MAX_QUEUES;
 
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -55,7 +54,7 @@ async fn route_of(broker: &Broker, topic: &str) -> Option<TopicRouteData> {
         TopicRouteData::from_json(&answer.body).ok()
     };
     let mut answers = FuturesUnordered::new();
-    for addr in broker.name_servers() {
+    for addr in name_servers_of(&broker.config.get()) {
         answers.push(ask(addr));
     }
     while let Some(answer) = answers.next().await {

@@ -3,16 +3,15 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::Command;
+use minimq_protocol::catalog::sets::Join;
+use minimq_protocol::catalog::setting::Kind;
 use minimq_protocol::code::response;
-use minimq_protocol::internal::catalog::sets::Join;
-use minimq_protocol::internal::catalog::setting::Kind;
-
-use crate::base::Refusal;
-use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, success};
+use crate::base::Refusal;
+use crate::services::Broker;
 
 /// Reports whether this broker follows the catalog, and which entries it has not applied yet.
 pub(super) fn membership(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {

@@ -7,16 +7,15 @@
 use std::time::Duration;
 
 use minimq_protocol::Command;
-use minimq_protocol::acl_signature::ACCESS_KEY;
 use minimq_protocol::code::request;
-use minimq_protocol::internal::gateway::Source;
-use minimq_protocol::internal::request_traits::Trait;
+use minimq_protocol::code::traits::Trait;
+use minimq_protocol::gateway::Source;
+use minimq_protocol::wire::signature::ACCESS_KEY;
 use minimq_remoting::Answers;
 
+use super::{access, offsets};
 use crate::log::Phase;
 use crate::services::Broker;
-
-use super::{access, offsets};
 
 /// How long a request waits for the broker to catch up. Its connection is not read meanwhile, so the next request may
 /// wait twice this time. The doubled time must stay below 1 s, because the gRPC proxy gives up on a receive 1 s after

@@ -4,30 +4,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{AccessLevel, Rights};
+use minimq_common::acl::{AccessLevel, Rights};
 use minimq_protocol::Command;
 use minimq_protocol::body::{
     CheckClientRequestBody, ClientVersions, Connection as ConnectionBody, ConsumerConnection,
     ConsumerIdList, GroupList, ProducerConnection, ProducerInfo, ProducerTableInfo,
 };
 use minimq_protocol::code::response;
+use minimq_protocol::filter::subscription::is_tag_type;
 use minimq_protocol::header::{
-    GetConsumerConnectionListRequest, GetConsumerListByGroupRequest,
-    GetProducerConnectionListRequest, QueryTopicConsumeByWhoRequest, UnregisterClientRequest,
+    COMPARE_FIELD, GetConsumerConnectionListRequest, GetConsumerListByGroupRequest,
+    GetProducerConnectionListRequest, MISMATCH_FIELD, QueryTopicConsumeByWhoRequest,
+    UnregisterClientRequest,
 };
-use minimq_protocol::internal::clients::{ClientList, ConnectedClient};
-use minimq_protocol::internal::{COMPARE_FIELD, MISMATCH_FIELD};
-use minimq_protocol::subscription::is_tag_type;
-use minimq_remoting::internal::source_of;
+use minimq_protocol::report::clients::{ClientList, ConnectedClient};
 
+use super::context::{Handled, RequestContext, success};
+use super::sdk_client::sdk_identity;
 use crate::base::Refusal;
 use crate::clients::{Member, check_expression_type};
 use crate::consume::receive::Consumer;
 use crate::selector::filter_of;
 use crate::services::Broker;
-
-use super::context::{Handled, RequestContext, success};
-use super::sdk_client::sdk_identity;
 
 pub(crate) fn unregister(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
     let header: UnregisterClientRequest<'_> = request.header()?;
@@ -79,7 +77,7 @@ pub(crate) fn consumer_ids(broker: &Arc<Broker>, request: &Command) -> Handled {
         Vec::from_iter(members.iter().map(|member| member.client_id.to_string()));
     let has_member_behind_gateway = members
         .iter()
-        .any(|member| source_of(&member.connection).gateway_client.is_some());
+        .any(|member| member.connection.source().gateway_client.is_some());
     if has_member_behind_gateway || broker.config.get().store.master_address.is_some() {
         // A client may be connected twice: both directly and through a load balancer (at `master_address`), or both
         // through a gateway that has died and through a new one. If its id were listed twice, the queues assigned to
@@ -248,7 +246,7 @@ fn connected_client(member: &Member) -> ConnectedClient {
     client.language = member.language.name().unwrap_or_default().to_owned();
     client.version = match &member.library_version {
         Some(version) => version.to_string(),
-        None => minimq_protocol::version::name(member.version).into_owned(),
+        None => minimq_protocol::wire::version::name(member.version).into_owned(),
     };
     client
 }

@@ -2,18 +2,17 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::Command;
 use minimq_protocol::body::attribute_changes;
 use minimq_protocol::header::{PreviewExpiryRequest, PreviewExpiryResponse};
-use minimq_protocol::internal::attributes::Owner;
+use minimq_protocol::settings::attributes::Owner;
 
+use super::context::{Handled, success};
 use crate::base::Refusal;
 use crate::metadata::{RetentionReduction, changes_retention};
 use crate::services::Broker;
-
-use super::context::{Handled, success};
 
 /// If the header names a topic, previews a change of that topic's attributes. Otherwise previews the broker settings in
 /// the body, which may affect many topics.

@@ -4,16 +4,15 @@
 
 use minimq_common::listen::{host_of, is_loopback};
 use minimq_protocol::Command;
+use minimq_protocol::gateway::{CHECKS_ACCESS_FIELD, OPEN_ACCESS_FIELD};
 use minimq_protocol::header::{
     CONFINED, JUDGES, RegisterFilterServerRequest, RegisterFilterServerResponse,
 };
-use minimq_protocol::internal::gateway::{CHECKS_ACCESS_FIELD, OPEN_ACCESS_FIELD};
 use minimq_remoting::Connection;
 
+use super::context::{Handled, RequestContext, success};
 use crate::base::Refusal;
 use crate::services::Broker;
-
-use super::context::{Handled, RequestContext, success};
 
 pub(crate) fn register(cx: &RequestContext<'_, '_>, request: &Command) -> Handled {
     let broker = cx.broker;

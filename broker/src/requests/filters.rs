@@ -3,20 +3,19 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{AccessLevel, Rights};
+use minimq_common::acl::{AccessLevel, Rights};
 use minimq_protocol::body::{DeployedFilters, FilterAttachment};
 use minimq_protocol::code::request;
+use minimq_protocol::filter::verdicts::{DRY_RUN, FAILURE, KEPT};
 use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
-use minimq_protocol::internal::verdicts::{DRY_RUN, FAILURE, KEPT};
 use minimq_protocol::{Command, MessageView};
-
-use crate::base::{Peer, Refusal};
-use crate::consume::filters::Filters;
-use crate::services::Broker;
 
 use super::context::{Handled, RequestContext, success};
 use super::outgoing::{HIDDEN_ATTACHMENTS, compiling_modules};
 use super::settings::SettingChange;
+use crate::base::{Peer, Refusal};
+use crate::consume::filters::Filters;
+use crate::services::Broker;
 
 pub(super) fn parse_change(_: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     Ok(match request.code {

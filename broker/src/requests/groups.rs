@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{AccessLevel, Rights};
+use minimq_common::acl::{AccessLevel, Rights};
 use minimq_protocol::Command;
 use minimq_protocol::body::{GroupsToSet, SubscriptionGroupConfig};
 use minimq_protocol::code::response;
 use minimq_protocol::header::{DeleteSubscriptionGroupRequest, GetSubscriptionGroupConfigRequest};
 
-use crate::base::Refusal;
-use crate::services::Broker;
-
 use super::context::{Handled, success};
 use super::settings::SettingChange;
+use crate::base::Refusal;
+use crate::services::Broker;
 
 pub(super) fn parse_update(broker: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     broker.log.refuse_on_slave()?;

@@ -8,15 +8,13 @@ use minimq_protocol::header::{EXISTING_GROUP, SDK_WITHOUT_STREAM, sdk_peer};
 use minimq_protocol::{Command, name, perm};
 use minimq_remoting::Connection;
 
+use super::context::{PendingResponse, RequestContext, success};
+use super::sdk_client::record_client_activity;
 use crate::base::{Refusal, check_length};
 use crate::clients::Member;
 use crate::metadata::retry_topic_flag;
-use crate::selector::sql;
 use crate::services::Broker;
 use crate::state::Change;
-
-use super::context::{PendingResponse, RequestContext, success};
-use super::sdk_client::record_client_activity;
 
 /// The client library's version from the request. Tools print it, so text that does not look like a version is ignored.
 fn library_version(request: &Command) -> Option<&str> {
@@ -56,7 +54,7 @@ fn journal_form(subscription: &SubscriptionData) -> SubscriptionData {
     };
     // An oversized expression does not compile, so its only effect is to remove the group's filter. Store an empty
     // expression instead, which has the same effect and takes no space.
-    if form.sub_string.len() > sql::MAX_LENGTH {
+    if form.sub_string.len() > minimq_sql::MAX_LENGTH {
         form.sub_string = String::new();
     }
     form

@@ -5,24 +5,21 @@ use std::sync::Arc;
 use minimq_protocol::code::request::UPDATE_CONSUMER_OFFSET;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
-    GetEarliestMsgStoretimeRequest, GetEarliestMsgStoretimeResponse, GetMaxOffsetRequest,
-    GetMaxOffsetResponse, GetMinOffsetRequest, GetMinOffsetResponse, QueryConsumerOffsetRequest,
-    QueryConsumerOffsetResponse, SearchOffsetRequest, SearchOffsetResponse,
-    UpdateConsumerOffsetRequest,
-};
-use minimq_protocol::internal::{
-    BY_CONSUMER_FIELD, FROM_BEGINNING_FIELD, SEEK_FIELD, STARTED_MS_AGO_FIELD, STRICT_END_FIELD,
+    BY_CONSUMER_FIELD, FROM_BEGINNING_FIELD, GetEarliestMsgStoretimeRequest,
+    GetEarliestMsgStoretimeResponse, GetMaxOffsetRequest, GetMaxOffsetResponse,
+    GetMinOffsetRequest, GetMinOffsetResponse, QueryConsumerOffsetRequest,
+    QueryConsumerOffsetResponse, SEEK_FIELD, STARTED_MS_AGO_FIELD, STRICT_END_FIELD,
+    SearchOffsetRequest, SearchOffsetResponse, UpdateConsumerOffsetRequest,
 };
 use minimq_protocol::{Command, Language};
 use minimq_remoting::{CloseReason, Connection};
 use minimq_store::{QueueOffset, StoreError};
 
+use super::context::{Handled, PendingResponse, RequestContext, success, was_forwarded};
+use super::reset::seek;
 use crate::base::Refusal;
 use crate::consume::positions::{CommitKind, EndRule, GroupQueue, Lookup};
 use crate::services::Broker;
-
-use super::context::{Handled, PendingResponse, RequestContext, success, was_forwarded};
-use super::reset::seek;
 
 pub(crate) fn update(cx: &mut RequestContext<'_, '_>, request: &Command) -> Result<(), Refusal> {
     let header: UpdateConsumerOffsetRequest<'_> = request.header()?;

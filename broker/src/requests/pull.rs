@@ -3,21 +3,20 @@
 
 use std::time::Duration;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{FOR_ACCOUNT, FOR_GROUP, PullMessageRequest};
-use minimq_protocol::sys_flag::pull as pull_flag;
+use minimq_protocol::message::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, RequestId};
 use minimq_store::{Blocking, ReadError};
 use tokio::time::Instant;
 
+use super::context::{RequestContext, Session};
 use crate::base::{Refusal, spawn};
 use crate::clients::Admission;
 use crate::config::BrokerConfig;
 use crate::consume::positions::{GroupQueue, Redirect};
 use crate::consume::pull::{LongPoll, PullPlan, PullRead, PullRequest, read_refusal, status_name};
-
-use super::context::{RequestContext, Session};
 
 const MAX_POLL_TIMEOUT_MS: i64 = 600_000;
 

@@ -3,17 +3,16 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{AccessLevel, Rights};
+use minimq_common::acl::{AccessLevel, Rights};
 use minimq_protocol::Command;
 use minimq_protocol::body::{QuotaList, attribute_changes};
 use minimq_protocol::header::UpdateAccountQuotaRequest;
-use minimq_protocol::internal::attributes::Owner;
-
-use crate::base::Refusal;
-use crate::services::Broker;
+use minimq_protocol::settings::attributes::Owner;
 
 use super::context::{Handled, success};
 use super::settings::SettingChange;
+use crate::base::Refusal;
+use crate::services::Broker;
 
 pub(super) fn update_account(_: &Broker, request: &Command) -> Result<SettingChange, Refusal> {
     let header: UpdateAccountQuotaRequest<'_> = request.header()?;

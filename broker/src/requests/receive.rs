@@ -11,13 +11,16 @@ use minimq_protocol::code::response;
 use minimq_protocol::header::{
     ANNOUNCES_TRIALS, AckMessageRequest, BEGIN_ONLY, BEGIN_TRIAL, ChangeInvisibleTimeRequest,
     EXISTING_GROUP, FETCH_AHEAD, LAST_ERROR, LONGEST_INVISIBLE_MS, MOST_FETCHED_AHEAD,
-    MOST_RECEIVED, PopMessageRequest, PopMessageResponse, ReceiptHandle, STALE, TRIAL,
+    MOST_RECEIVED, PopMessageRequest, PopMessageResponse, QUEUE_ENDS_FIELD, ReceiptHandle, STALE,
+    START_TIME_FIELD, TRIAL,
 };
-use minimq_protocol::internal::{QUEUE_ENDS_FIELD, START_TIME_FIELD};
 use minimq_protocol::{Command, Language};
 use minimq_remoting::Responder;
 use tokio::time::Instant;
 
+use super::context::{Handled, PendingResponse, RequestContext, reserve_request_bytes, success};
+use super::offsets::end_rule_of;
+use super::sdk_client::{record_client_activity, sdk_identity};
 use crate::base::Refusal;
 use crate::clients::{
     Admission, CarriedFilter, FilterUser, Reader, Receive, compile_request_filter,
@@ -28,10 +31,6 @@ use crate::consume::receive::{
 };
 use crate::services::Broker;
 use crate::state::MAX_QUEUES;
-
-use super::context::{Handled, PendingResponse, RequestContext, reserve_request_bytes, success};
-use super::offsets::end_rule_of;
-use super::sdk_client::{record_client_activity, sdk_identity};
 
 const MAX_POLL_MS: i64 = 600_000;
 const MAX_ATTEMPT_ID_LEN: usize = 128;

@@ -3,15 +3,14 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::body::{MessageQueue, ReceivedQueues};
 use minimq_protocol::header::{GetConsumerListByGroupRequest, GetGroupBacklogRequest};
 
+use super::context::{Handled, success};
 use crate::base::Refusal;
 use crate::services::Broker;
-
-use super::context::{Handled, success};
 
 pub(crate) fn received_queues(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     // This request reuses another request's header, since it needs only the group name.

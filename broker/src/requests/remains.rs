@@ -7,16 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::body::MessageQueue;
-use minimq_protocol::internal::remains::{RemainingMessages, Remains, RemainsKind, RemainsQuery};
+use minimq_protocol::report::remains::{RemainingMessages, Remains, RemainsKind, RemainsQuery};
 use minimq_protocol::{Command, name};
 
+use super::broadcasters::BroadcastOffsets;
+use super::context::{Handled, success};
 use crate::base::{Refusal, block_on};
 use crate::services::Broker;
 use crate::state::MAX_QUEUES;
 use crate::waiting::Census;
-
-use super::broadcasters::BroadcastOffsets;
-use super::context::{Handled, success};
 
 const DISPATCH_WAIT: Duration = Duration::from_secs(2);
 /// Short, so that a stalled archive does not hold up other admin requests.

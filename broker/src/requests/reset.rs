@@ -8,18 +8,16 @@ use std::time::Duration;
 
 use minimq_protocol::body::{ConsumeType, GetConsumerStatusBody, MessageQueue, ResetOffsetBody};
 use minimq_protocol::code::{request, response};
-use minimq_protocol::header::{GetConsumerStatusRequest, ResetOffsetRequest};
-use minimq_protocol::internal::SEEK_TIME_FIELD;
+use minimq_protocol::header::{GetConsumerStatusRequest, ResetOffsetRequest, SEEK_TIME_FIELD};
 use minimq_protocol::{Command, Language};
 
+use super::context::{Handled, PendingResponse, success};
+use super::offsets::store_read_refusal;
 use crate::base::Refusal;
 use crate::clients::Member;
 use crate::log::PendingChange;
 use crate::services::Broker;
 use crate::state::{MAX_QUEUES, QueueOffsets, Step};
-
-use super::context::{Handled, PendingResponse, success};
-use super::offsets::store_read_refusal;
 
 /// First client version that knows these requests (V3_0_7_SNAPSHOT).
 const MIN_CLIENT_VERSION: i32 = 28;

@@ -3,19 +3,18 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::header::{
     ConsumerSendMsgBackRequest, GetDeadLettersRequest, HandleDeadLettersResponse, LAST_ERROR,
     ranges_text,
 };
 
+use super::context::{Handled, PendingResponse, success};
 use crate::base::Refusal;
 use crate::consume::retries::{Attempts, SendBack};
 use crate::produce::RECONSUME_LIMIT_VERSION;
 use crate::services::Broker;
-
-use super::context::{Handled, PendingResponse, success};
 
 pub(super) fn send_back(
     broker: &Arc<Broker>,

@@ -5,17 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minimq_common::acl::internal::AccessLevel;
+use minimq_common::acl::AccessLevel;
 use minimq_protocol::Command;
 use minimq_protocol::header::WATCH_RIGHTS;
 use minimq_remoting::CloseReason;
 use tokio::time::timeout;
 
-use crate::base::{Refusal, may_block, spawn};
-use crate::services::Broker;
-
 use super::clients::on_consumer_left;
 use super::context::{RequestContext, reserve_request_bytes, success};
+use crate::base::{Refusal, may_block, spawn};
+use crate::services::Broker;
 
 /// The delay between the two checks of all clients after the access rules change. The first check can miss a request
 /// that was authorised just before the change and had not yet begun its long poll.

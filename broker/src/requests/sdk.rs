@@ -5,22 +5,21 @@
 use std::sync::Arc;
 
 use minimq_protocol::header::{
-    DescribeForSdkRequest, DescribeForSdkResponse, GROUP_SETTINGS, LARGEST_BODY, SdkCaller,
+    DescribeForSdkRequest, DescribeForSdkResponse, GROUP_SETTINGS, LARGE_BATCH_FIELD, LARGEST_BODY,
+    SdkCaller,
 };
-use minimq_protocol::internal::LARGE_BATCH_FIELD;
-use minimq_protocol::internal::attributes::DEDUP_WINDOW;
-use minimq_protocol::internal::dedup::WINDOW_FIELD;
+use minimq_protocol::message::dedup::WINDOW_FIELD;
+use minimq_protocol::settings::attributes::DEDUP_WINDOW;
 use minimq_protocol::{Command, name};
 use tokio::runtime::Handle;
 
+use super::context::{Handled, PendingResponse, RequestContext, account_of, success};
+use super::outgoing::copy_missing_group;
 use crate::base::Refusal;
 use crate::clients::compile_request_filter;
 use crate::consume::receive::retry_backoff_ms;
 use crate::metadata::Wanted;
 use crate::services::Broker;
-
-use super::context::{Handled, PendingResponse, RequestContext, account_of, success};
-use super::outgoing::copy_missing_group;
 
 /// The queue count of an auto-created topic: the default of RocketMQ's producers.
 const DEFAULT_QUEUES: i32 = 4;

@@ -16,18 +16,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::Command;
+use minimq_protocol::code::traits::{Trait, untruncated_code};
 use minimq_protocol::code::{request, response};
-use minimq_protocol::command::UsualSend;
+use minimq_protocol::header::fingerprint::FINGERPRINT_FIELD;
 use minimq_protocol::header::{SDK_PASSED_ON, WATCH_RIGHTS};
-use minimq_protocol::internal::fingerprint::FINGERPRINT_FIELD;
-use minimq_protocol::internal::request_traits::{Trait, untruncated_code};
+use minimq_protocol::wire::command::UsualSend;
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
-
-use crate::base::{Peer, Refusal};
-use crate::requests::context::{RequestAfterSends, Session};
-use crate::services::Broker;
 
 use super::clients::on_consumer_left;
 use super::context::RequestContext;
@@ -37,6 +33,9 @@ use super::{
     received_queues, remains, replication, reset, retries, revocation, sdk, send, settings,
     statistics, timers, topics, transactions, users,
 };
+use crate::base::{Peer, Refusal};
+use crate::requests::context::{RequestAfterSends, Session};
+use crate::services::Broker;
 
 pub(crate) struct BrokerService {
     broker: Arc<Broker>,
@@ -113,7 +112,7 @@ impl Service for BrokerService {
             return false;
         }
         let send = match &self.broker.access {
-            Some(control) => access::allowed_send_from(control, session.source(), frame),
+            Some(control) => access::allowed_send(control, session.source(), frame),
             None => UsualSend::read(frame),
         };
         send.map(|send| session.sends.push_fast_path(send))

@@ -3,20 +3,19 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::body::{Attributes, FilterAttachment, SubscriptionGroupConfig, TopicConfig};
+use minimq_protocol::catalog::entries::ConsumeMode;
 use minimq_protocol::code::request;
-use minimq_protocol::internal::catalog::entries::ConsumeMode;
-
-use crate::base::{Peer, Refusal, may_block};
-use crate::log::PendingChange;
-use crate::services::Broker;
-use crate::state::Change;
 
 use super::context::{
     AuthorizedRequest, PendingResponse, Removal, RequestContext, success, success_default_remark,
 };
+use crate::base::{Peer, Refusal, may_block};
+use crate::log::PendingChange;
+use crate::services::Broker;
+use crate::state::Change;
 
 /// A requested change. Its attributes are edits: `+key` sets an attribute, and `-key` removes it.
 pub(super) enum SettingChange {

@@ -3,15 +3,14 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{AccessLevel, Rights};
+use minimq_common::acl::{AccessLevel, Rights};
 use minimq_protocol::Command;
 use minimq_protocol::header::ViewBrokerStatsDataRequest;
 
+use super::context::success;
 use crate::base::Refusal;
 use crate::services::Broker;
 use crate::statistics::UNUSED_STATS_NAMES;
-
-use super::context::success;
 
 pub(super) fn view_with_rights(
     broker: &Arc<Broker>,
@@ -26,7 +25,7 @@ pub(super) fn view_with_rights(
 }
 
 /// Returns the requested counter without checking access rights.
-pub fn view(broker: &Arc<Broker>, request: &Command) -> Result<Command, Refusal> {
+pub(crate) fn view(broker: &Arc<Broker>, request: &Command) -> Result<Command, Refusal> {
     let header: ViewBrokerStatsDataRequest<'_> = request.header()?;
     let name = header.stats_name;
     let key = header.stats_key;

@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{AccessLevel, Rights};
+use minimq_common::acl::{AccessLevel, Rights};
 use minimq_protocol::Command;
 use minimq_protocol::header::{GetWaitingMessagesRequest, RecallMessageResponse};
-use minimq_protocol::message_id::OffsetId;
-use minimq_protocol::properties::name::MSG_REGION;
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::message::properties::name::MSG_REGION;
 
+use super::context::{Handled, PendingResponse, success};
 use crate::base::Refusal;
 use crate::log::records::message_at;
 use crate::services::Broker;
-
-use super::context::{Handled, PendingResponse, success};
 
 pub(super) fn recall(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, Refusal> {
     let (change, id) = broker.waiting.recall(&request.header()?)?;

@@ -3,22 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::body::{TopicConfig, TopicFilterType, TopicsToSet, attribute_changes};
+use minimq_protocol::catalog::sets::{SETS_FIELD, TOMBSTONE_FIELD};
+use minimq_protocol::catalog::setting::Kind;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
     CreateTopicRequest, DeleteTopicRequest, GetTopicConfigRequest, PurgeTopicRequest,
     PurgeTopicResponse,
 };
-use minimq_protocol::internal::catalog::sets::{SETS_FIELD, TOMBSTONE_FIELD};
-use minimq_protocol::internal::catalog::setting::Kind;
-
-use crate::base::Refusal;
-use crate::services::Broker;
 
 use super::context::{Handled, PendingResponse, Removal, may_leave_to_master, success};
 use super::settings::SettingChange;
+use crate::base::Refusal;
+use crate::services::Broker;
 
 /// A purge by time searches the consume queues, so it first waits up to this long for all messages to be dispatched.
 const DISPATCH_WAIT: Duration = Duration::from_secs(5);

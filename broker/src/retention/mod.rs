@@ -13,8 +13,10 @@ mod search;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub(crate) use expiry::{Tier, log_expiry};
 use minimq_common::clock::Clock;
-use minimq_store::{PhysicalOffset, Store, internal};
+use minimq_store::numbering::next_offsets_at_end;
+use minimq_store::{PhysicalOffset, Store};
 use tokio_util::sync::CancellationToken;
 
 use crate::base::{Mutex, Refusal};
@@ -22,8 +24,6 @@ use crate::consume::positions::Positions;
 use crate::log::{Log, PendingChange};
 use crate::metadata::Metadata;
 use crate::state::{Change, Corrections, LowWatermark, LowWatermarks, TopicTable};
-
-pub(crate) use expiry::{Tier, log_expiry};
 
 /// The service that removes old messages of single topics.
 pub(crate) struct Retention {
@@ -99,7 +99,7 @@ impl Retention {
     /// The low watermark above all messages, including those that consumers cannot see yet, or that only a slave still
     /// has.
     fn watermark_at_end(&self, topic: &str) -> LowWatermark {
-        let (mut first_offsets, end) = internal::next_offsets_at_end(&self.store, topic);
+        let (mut first_offsets, end) = next_offsets_at_end(&self.store, topic);
         first_offsets
             .retain(|(id, next)| *next > self.low_watermarks.first_queue_offset(topic, *id));
         LowWatermark {

@@ -2,8 +2,8 @@
 //! `ExpressionMessageFilter` of RocketMQ 4.9.8, including the filtering of retry topics (`filterSupportRetry`).
 
 use minimq_protocol::message::RecordRef;
+use minimq_protocol::message::properties::name as property;
 use minimq_protocol::name;
-use minimq_protocol::properties::name as property;
 use minimq_store::MessageFilter;
 use minimq_store::consume_queue::ExtUnit;
 

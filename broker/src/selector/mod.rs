@@ -8,10 +8,9 @@
 pub mod bloom;
 mod matcher;
 mod pull_filter;
-pub mod registered;
-pub mod stored_bits;
+pub(crate) mod registered;
+pub(crate) mod stored_bits;
 pub(crate) mod timed;
 
 pub(crate) use matcher::PullMatcher;
-pub use minimq_protocol::internal::sql;
-pub use pull_filter::{PullFilter, filter_of, selector_of};
+pub(crate) use pull_filter::{PullFilter, filter_of};

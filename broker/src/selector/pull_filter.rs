@@ -3,12 +3,11 @@
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
+use minimq_protocol::filter::subscription::{ALL, TYPE_SQL92, TagExpression, is_tag_type};
 use minimq_protocol::message::RecordRef;
-use minimq_protocol::subscription::{ALL, TYPE_SQL92, TagExpression, is_tag_type};
+use minimq_sql::{Selector, SelectorError};
 
 use crate::base::Mutex;
-
-use super::sql::{Selector, SelectorError};
 
 /// Compiled selectors are cached because some pulls carry their expression in each request.
 const MAX_CACHED_SELECTORS: usize = 1000;
@@ -53,7 +52,7 @@ impl PullFilter {
 ///
 /// # Errors
 /// The expression is invalid.
-pub fn filter_of(
+pub(crate) fn filter_of(
     text: &str,
     expression_type: Option<&str>,
     class_filter: bool,
@@ -92,7 +91,7 @@ pub fn filter_of(
 ///
 /// # Errors
 /// The text is not a valid selector.
-pub fn selector_of(text: &str) -> Result<Arc<Selector>, SelectorError> {
+pub(crate) fn selector_of(text: &str) -> Result<Arc<Selector>, SelectorError> {
     static CACHE: LazyLock<Mutex<HashMap<String, Arc<Selector>>>> = LazyLock::new(Mutex::default);
     if let Some(cached) = CACHE.lock().get(text) {
         return Ok(cached.clone());

@@ -15,22 +15,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use minimq_common::atomic_file::AtomicFileError;
-use minimq_common::internal::{ByteCount, Charge};
+use minimq_common::byte_count::{ByteCount, Charge};
 use minimq_protocol::body::{
     BloomFilterData, ConsumerFilterData, ConsumerFilterTable, FilterDataByGroup, SubscriptionData,
 };
+use minimq_protocol::filter::subscription::is_tag_type;
 use minimq_protocol::json::Flavour;
-use minimq_protocol::properties::Properties;
-use minimq_protocol::subscription::is_tag_type;
+use minimq_protocol::message::properties::Properties;
+use minimq_sql::{Selector, compiled_bytes};
 use minimq_store::{DispatchRecord, FilterBits};
-
-use crate::base::{Mutex, RwLock, SavedFile, rank};
-use crate::config::BrokerConfig;
 
 use super::bloom::{BloomParameters, set_bits};
 use super::pull_filter::selector_of;
-use super::sql::{Selector, compiled_bytes};
 use super::stored_bits::StoredBits;
+use crate::base::{Mutex, RwLock, SavedFile, rank};
+use crate::config::BrokerConfig;
 
 /// At startup, the filters that were in use are marked as having died this long ago, as in RocketMQ.
 const DEAD_BEFORE_START_MS: i64 = 30_000;

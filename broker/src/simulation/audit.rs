@@ -6,22 +6,21 @@ use std::ops::Range;
 
 use minimq_journal::{is_journal_record, moved_from};
 use minimq_protocol::message::RecordRef;
+use minimq_protocol::message::properties::{name as property, priority_of};
 use minimq_protocol::name;
-use minimq_protocol::properties::{name as property, priority_of};
 use minimq_store::PhysicalOffset;
 use minimq_store::commit_log::scanner::LogScanner;
-
-use crate::ha::epochs_of;
-use crate::log::records::read_bytes;
-use crate::services::Broker;
-use crate::simulation::journal_records::changes_in;
-use crate::state::Change;
 
 use super::dead_letters::LetterAudit;
 use super::host::{Host, START_MS};
 use super::low_watermarks::LowWatermarkAudit;
 use super::model::{GROUPS, Model, Outcome, RemovalScope, number_of};
 use super::tables::{assert_same, render_tables};
+use crate::ha::epochs_of;
+use crate::log::records::read_bytes;
+use crate::services::Broker;
+use crate::simulation::journal_records::changes_in;
+use crate::state::Change;
 
 #[derive(Default)]
 pub(super) struct Audit {

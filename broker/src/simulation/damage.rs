@@ -12,7 +12,7 @@ use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_store::io::{Disk, SimulatedDisk};
 use minimq_store::{
     Blocking, GetRequest, NoFilter, PhysicalOffset, QueueOffset, Store, StoreClock, StoreConfig,
-    StoreError, internal,
+    StoreError,
 };
 
 use crate::services::Broker;
@@ -150,7 +150,7 @@ impl RecordAtRisk {
         let mut deletions = store.queues().deleted_topics().into_iter();
         let is_deleted =
             deletions.any(|(topic, below)| *topic == *self.topic && self.log_offset < below);
-        if is_deleted || self.log_offset < internal::low_watermark(store, &self.topic) {
+        if is_deleted || self.log_offset < store.low_watermark(&self.topic) {
             return true;
         }
         let request = GetRequest {

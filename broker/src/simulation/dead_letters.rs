@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 
 use minimq_journal::{FirstStored, LETTER_QUEUE_ID, moved_from};
+use minimq_protocol::message::properties::name as property;
 use minimq_protocol::message::{MessageView, RecordRef};
 use minimq_protocol::name;
-use minimq_protocol::properties::name as property;
 
+use super::model::{GROUPS, Model, number_of};
 use crate::log::records::message_in_queue;
 use crate::services::Broker;
 use crate::state::Change;
-
-use super::model::{GROUPS, Model, number_of};
 
 /// What an operator sees of a dead letter.
 #[derive(Debug, PartialEq)]

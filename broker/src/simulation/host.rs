@@ -10,22 +10,13 @@ use futures_util::FutureExt;
 use minimq_archive::Storage;
 use minimq_common::clock::{Clock, ManualTime};
 use minimq_common::config::{Config, Sources};
-use minimq_protocol::delay_level::DelayLevels;
+use minimq_protocol::message::delay_level::DelayLevels;
 use minimq_store::io::SimulatedDisk;
-use minimq_store::{StoreConfig, StoreRole, internal};
+use minimq_store::io::simulated::{disk_after_kill, disk_without_threads};
+use minimq_store::{StoreConfig, StoreRole};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
-
-use crate::archiver::open_storage;
-use crate::assembly::{Parts, RemoteOverrides, assemble};
-use crate::base::{Environment, Identity};
-use crate::config::BrokerConfig;
-use crate::ha::{Role, RoleFiles};
-use crate::opening::{Opener, repair_in};
-use crate::requests::access;
-use crate::requests::outgoing::RemotePeers;
-use crate::services::Broker;
 
 use super::actors::SimulatedProducers;
 use super::archive::ArchiveAudit;
@@ -37,6 +28,15 @@ use super::network::{Network, Node, SimulatedPeers, client_at};
 use super::scenario::{ACCOUNT, Access, INNER_ACCOUNT, PASSWORD, Scenario, Topology};
 use super::sickness::SyncLatency;
 use super::{Shared, now_ms};
+use crate::archiver::open_storage;
+use crate::assembly::{Parts, RemoteOverrides, assemble};
+use crate::base::{Environment, Identity};
+use crate::config::BrokerConfig;
+use crate::ha::{Role, RoleFiles};
+use crate::opening::{Opener, repair_in};
+use crate::requests::access;
+use crate::requests::outgoing::RemotePeers;
+use crate::services::Broker;
 
 /// The origin of the simulated wall clocks, in the year 2096. The simulated disk dates files by the real clock, so
 /// retention considers every file expired.
@@ -142,7 +142,7 @@ impl Host {
             syncs: SyncLatency::default(),
             records_at_risk: Vec::new(),
             folder: minimq_testkit::folder_in_memory(),
-            disk: internal::disk_without_threads(),
+            disk: disk_without_threads(),
             clock,
             time,
             skew_ms: 0,
@@ -286,7 +286,7 @@ impl Host {
         let runtime = paused_runtime();
         let _entered = runtime.enter();
         repair_in(&self.config().to_arc(), &self.environment(), &self.peers()).unwrap();
-        self.disk = internal::disk_after_kill(&self.disk);
+        self.disk = disk_after_kill(&self.disk);
     }
 
     /// Simulates a start that is killed as soon as the store is open, before damaged data can be repaired from a
@@ -297,7 +297,7 @@ impl Host {
             ..self.config().get().store_config()
         };
         let _store = open_as_advised(&self.disk, &config).unwrap();
-        self.disk = internal::disk_after_kill(&self.disk);
+        self.disk = disk_after_kill(&self.disk);
     }
 
     pub(super) fn log_file_at(&self, offset: u64) -> PathBuf {
@@ -412,7 +412,7 @@ impl Host {
         runtime.block_on(async {
             let may_flush = self.syncs.advance(&broker.store);
             // Errors from a full disk are ignored: the store's real background threads would retry too.
-            let _ = internal::do_background_work(&broker.store, checkpoint && may_flush);
+            let _ = broker.store.do_background_work(checkpoint && may_flush);
             broker.replication.check_machine_health();
             broker
                 .waiting
@@ -423,7 +423,7 @@ impl Host {
             if !self.scenario.relies_on_flush() {
                 self.syncs.advance(&broker.store);
                 let writes_checkpoint = false;
-                let _ = internal::do_background_work(&broker.store, writes_checkpoint);
+                let _ = broker.store.do_background_work(writes_checkpoint);
             }
         });
         let expired_below = self.model.get().expiry.log_offset;
@@ -437,7 +437,7 @@ impl Host {
                 .log_event(format!("{} has to start again", self.id));
             self.end_process();
             let _ = store.close();
-            self.disk = internal::disk_after_kill(&self.disk);
+            self.disk = disk_after_kill(&self.disk);
             self.start();
         }
     }
@@ -448,7 +448,7 @@ impl Host {
         } = self.process.as_ref().unwrap();
         let _entered = runtime.enter();
         let writes_checkpoint = true;
-        internal::do_background_work(&broker.store, writes_checkpoint).unwrap();
+        broker.store.do_background_work(writes_checkpoint).unwrap();
     }
 
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
@@ -482,7 +482,7 @@ impl Host {
     /// Kills the process. All written data survives, and the name servers see the connection close.
     pub(super) fn kill(&mut self) {
         self.with_name_server(NameServer::kill);
-        self.disk = internal::disk_after_kill(&self.disk);
+        self.disk = disk_after_kill(&self.disk);
         self.end_process();
     }
 
@@ -500,7 +500,7 @@ impl Host {
 
     pub(super) fn take_snapshot(&mut self) {
         self.snapshot = Some(Snapshot {
-            broker: internal::disk_after_kill(&self.disk),
+            broker: disk_after_kill(&self.disk),
             name_server: self.with_name_server(|server| server.snapshot()),
         });
     }
@@ -519,7 +519,7 @@ impl Host {
     pub(super) fn replace_with_empty_machine(&mut self) {
         self.wipe_name_server();
         self.end_process();
-        self.disk = internal::disk_without_threads();
+        self.disk = disk_without_threads();
         self.snapshot = None;
         self.may_have_lost_epochs = false;
         self.folder = minimq_testkit::folder_in_memory();

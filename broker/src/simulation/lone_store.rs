@@ -6,8 +6,11 @@ use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
 use minimq_protocol::message::MessageView;
-use minimq_store::internal::{self, ScrubPass};
+use minimq_store::io::simulated::{disk_after_kill, disk_without_threads};
 use minimq_store::io::{Disk, SimulatedDisk};
+use minimq_store::patch::log_losses;
+use minimq_store::repair::check::give_up;
+use minimq_store::scrub::ScrubPass;
 use minimq_store::{
     AppendMessage, Blocking, GetRequest, NoFilter, PhysicalOffset, QueueOffset, Store, StoreConfig,
 };
@@ -36,19 +39,19 @@ struct Message {
 pub(super) fn run(mut world: World) {
     let rng = &mut world.rng;
     log_event("a lone store");
-    let mut disk = internal::disk_without_threads();
+    let mut disk = disk_without_threads();
     let mut store = open(&disk).unwrap();
     let mut stored = Vec::new();
     for _ in 0..ROUNDS {
         stored.extend((0..rng.usize(1..120)).map(|_| append(&store, rng)));
         // The store can detect vanished records only if a checkpoint covers them.
         let writes_checkpoint = true;
-        internal::do_background_work(&store, writes_checkpoint).unwrap();
+        store.do_background_work(writes_checkpoint).unwrap();
         if rng.bool() {
             log_event("it stops");
             store.close().unwrap();
         }
-        disk = internal::disk_after_kill(&disk);
+        disk = disk_after_kill(&disk);
         let damaged_range = damage_file(&disk, rng);
         let Some(opened) = open(&disk) else {
             return;
@@ -174,13 +177,13 @@ fn damage_file(disk: &SimulatedDisk, rng: &mut Rng) -> Range<i64> {
 /// replica can repair them.
 fn scrub(store: &Store) {
     let writes_checkpoint = false;
-    internal::do_background_work(store, writes_checkpoint).unwrap();
+    store.do_background_work(writes_checkpoint).unwrap();
     let mut pass = ScrubPass::begin(store);
     while !pass.is_finished() {
         pass.advance(store, LOG_FILE_SIZE).unwrap();
     }
     for damaged_range in store.log_store().damage().undecided() {
-        internal::give_up(store, &damaged_range).unwrap();
+        give_up(store, &damaged_range).unwrap();
     }
 }
 
@@ -218,9 +221,9 @@ fn reports_loss_of(store: &Store, lost: &Message) -> bool {
     // A log without files has a negative minimum offset.
     let has_files = first.get() >= 0;
     if at >= end {
-        internal::log_losses(store).end.is_some()
+        log_losses(store).end.is_some()
     } else if !has_files || at < first {
-        internal::log_losses(store).start.is_some()
+        log_losses(store).start.is_some()
     } else {
         store.log_store().damage().contains(at)
     }

@@ -11,18 +11,16 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use minimq_namesrv::consensus::state::BrokerSet;
 use minimq_protocol::Command;
+use minimq_protocol::catalog::map::Version;
 use minimq_protocol::code::request;
 use minimq_protocol::header::ElectMemberRequest;
-use minimq_protocol::internal::catalog::map::Version;
-use minimq_remoting::internal::{CatalogClient, NameServers};
-use minimq_remoting::{CallError, Client};
+use minimq_remoting::{CallError, CatalogClient, Client, NameServers};
 use minimq_store::io::SimulatedDisk;
+pub(super) use server::NameServer;
 use tokio::runtime::Handle;
 
 use super::network::{CLIENTS, NAME_SERVERS, Network, client_at};
 use super::{Shared, log_event};
-
-pub(super) use server::NameServer;
 
 const CLUSTER: &str = "DefaultCluster";
 const TIMEOUT: Duration = Duration::from_secs(3);

@@ -14,21 +14,18 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use minimq_namesrv::internal::InMemory;
-use minimq_remoting::internal::{client_in_memory, serve_in_memory};
-use minimq_remoting::{Client, ClientConfig, Credentials};
+use minimq_namesrv::InMemory;
+use minimq_remoting::{Client, ClientConfig, Credentials, client_in_memory, serve_in_memory};
+pub(super) use peers::SimulatedPeers;
 use tokio::io::DuplexStream;
 use tokio::runtime::Handle;
-
-use crate::requests::BrokerService;
-use crate::services::Broker;
+pub(super) use wire::MAX_DELAY_MS;
+use wire::Wire;
 
 use super::scenario::{INNER_ACCOUNT, PASSWORD};
 use super::{Shared, now_ms};
-
-pub(super) use peers::SimulatedPeers;
-pub(super) use wire::MAX_DELAY_MS;
-use wire::Wire;
+use crate::requests::BrokerService;
+use crate::services::Broker;
 
 pub(super) const BROKERS: Range<usize> = 0..4;
 pub(super) const NAME_SERVERS: Range<usize> = BROKERS.end..BROKERS.end + 3;

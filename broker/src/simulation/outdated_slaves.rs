@@ -3,7 +3,7 @@
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{PullMessageRequest, QueryConsumerOffsetRequest};
-use minimq_protocol::sys_flag::pull as pull_flag;
+use minimq_protocol::message::sys_flag::pull as pull_flag;
 use tokio::task::JoinHandle;
 
 use super::model::{PULL_GROUP, RECREATED_TOPIC};

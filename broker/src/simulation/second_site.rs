@@ -1,11 +1,11 @@
 //! Simulation tests of what a move between sites asks of three nodes: a fence holds through restarts and failovers, and
 //! a promoted store keeps its messages beside old ones. The standby itself is `mqadmin`, which does not run here.
 
+use minimq_protocol::catalog::content::{Content, Edits};
+use minimq_protocol::catalog::entries::FenceEntry;
+use minimq_protocol::catalog::map::Read;
+use minimq_protocol::catalog::setting::Kind;
 use minimq_protocol::header::ElectMemberRequest;
-use minimq_protocol::internal::catalog::content::{Content, Edits};
-use minimq_protocol::internal::catalog::entries::FenceEntry;
-use minimq_protocol::internal::catalog::map::Read;
-use minimq_protocol::internal::catalog::setting::Kind;
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_store::backup::LEAVE_CATALOG;
 use minimq_store::io::Disk;

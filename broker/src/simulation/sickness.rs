@@ -6,15 +6,14 @@ mod episodes;
 use std::time::Duration;
 
 use minimq_store::Store;
-use minimq_store::internal::{RunningSync, sync_monitor, time_out_flush_waiters};
-
-use crate::base::boot_time;
+use minimq_store::sync_monitor::RunningSync;
 
 use super::faults::Fault;
 use super::network::BROKERS;
 use super::now_ms;
 use super::set::SimulatedSet;
 use super::world::World;
+use crate::base::boot_time;
 
 pub(super) const FAULTS: [Fault; 6] = [
     slow_down_one_disk,
@@ -88,7 +87,7 @@ impl SyncLatency {
     /// Starts and finishes syncs. Returns whether the store may flush now.
     pub(super) fn advance(&mut self, store: &Store) -> bool {
         // The broker judges its disk's health by this monitor, so the simulated syncs are reported to it.
-        let (monitor, now) = (sync_monitor(store), boot_time());
+        let (monitor, now) = (store.sync_monitor(), boot_time());
         if self.running.is_none() && store.log().flushed_offset() < store.log().max_offset() {
             let synced_bytes = 0;
             self.running = Some(monitor.start(now, synced_bytes));
@@ -104,7 +103,7 @@ impl SyncLatency {
         }
         // A simulated store has no background thread to enforce the flush timeout.
         if monitor.stall(now) >= FLUSH_TIMEOUT {
-            time_out_flush_waiters(store);
+            store.time_out_flush_waiters();
         }
         self.running.is_none()
     }

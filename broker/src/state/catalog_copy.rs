@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use minimq_journal::{CatalogCopyEdit, Change};
-use minimq_protocol::internal::catalog::entries::{BrokerKeyEntry, SetEntry, SetState, TopicEntry};
-use minimq_protocol::internal::catalog::map::{ABSENT, Entry, Opaque, Version};
-use minimq_protocol::internal::catalog::setting::{Kind, Setting};
+use minimq_protocol::catalog::entries::{BrokerKeyEntry, SetEntry, SetState, TopicEntry};
+use minimq_protocol::catalog::map::{ABSENT, Entry, Opaque, Version};
+use minimq_protocol::catalog::setting::{Kind, Setting};
 use tokio::time::Instant;
 
 use crate::base::RwLock;

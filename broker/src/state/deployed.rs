@@ -9,11 +9,10 @@ use minimq_journal::Change;
 use minimq_protocol::body::{
     AttachedFilter, DeployedFilters, FilterAttachment, FilterNote, FilterVersion,
 };
-use minimq_protocol::internal::on_error::OnError;
-
-use crate::base::{Mutex, RwLock};
+use minimq_protocol::filter::on_error::OnError;
 
 use super::mismatches::Mismatches;
+use crate::base::{Mutex, RwLock};
 
 /// Maximum number of failures, and of log lines, that are kept for an attachment.
 const MAX_NOTES: usize = 20;

@@ -3,11 +3,10 @@
 use minimq_protocol::body::{
     BodyError, DataVersion, SubscriptionGroupConfig, SubscriptionGroupWrapper,
 };
-use minimq_protocol::internal::attributes::{AttributeError, Owner};
-
-use crate::base::decode_table;
+use minimq_protocol::settings::attributes::{AttributeError, Owner};
 
 use super::table::{Entries, Item, Table};
+use crate::base::decode_table;
 
 pub(crate) fn system_groups() -> [SubscriptionGroupConfig; 7] {
     minimq_protocol::name::BUILT_IN_GROUPS.map(SubscriptionGroupConfig::new)

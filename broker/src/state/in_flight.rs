@@ -6,12 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use minimq_journal::{Change, Step};
-use minimq_protocol::internal::catalog::entries::ConsumeMode;
-
-use crate::base::{HashMap, RwLock, rank};
+use minimq_protocol::catalog::entries::ConsumeMode;
 
 use super::in_flight_queue::InFlightQueue;
 use super::offsets::OffsetTable;
+use crate::base::{HashMap, RwLock, rank};
 
 #[derive(Debug, Default)]
 pub(crate) struct InFlightTopic {

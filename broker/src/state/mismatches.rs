@@ -1,7 +1,7 @@
 //! Sums up the *mismatches* that filter servers report, and derives a warning for operators. In a mismatch, a group's
 //! filter expression refers to a property that a message lacks, or that has a value of the wrong type.
 
-use minimq_protocol::internal::sql::MismatchReport;
+use minimq_protocol::filter::mismatches::MismatchReport;
 
 /// The number of evaluated messages that fill a counting window. The warning about wrong types uses only the current
 /// and the previous window, so it appears or clears soon after a producer changes its message format.

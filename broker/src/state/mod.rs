@@ -54,7 +54,7 @@ pub(crate) use minimq_journal::{
     DroppedTopic, ExpiryEdit, Fork, LateStart, Ownership, PendingQueues, PendingRun,
     QUEUE_ENDS_GROUP, QueueJump, RetentionPeriod, Step, TIMERS_PER_BLOCK,
 };
-pub use minimq_protocol::internal::limits::MAX_QUEUES;
+pub(crate) use minimq_protocol::settings::limits::MAX_QUEUES;
 pub(crate) use offsets::{HANDLED_GROUP, OffsetTable, QueueOffsets, warn_if_moved_back};
 pub(crate) use pending_queues::pending_queue_changes;
 pub(crate) use ranges::Ranges;
@@ -64,5 +64,5 @@ pub(crate) use requested_retention::{
 pub(crate) use skips::jump_changes;
 pub(crate) use table::{ChangeCursor, Entries, Item, Table};
 pub(crate) use tables::{Tables, offset_changes};
-pub use topics::TopicTable;
+pub(crate) use topics::TopicTable;
 pub(crate) use topics::system_topics;

@@ -1,8 +1,8 @@
 //! A topic's *requested* retention: the time that `reserve.time` or `deadLetterReserveTime` sets for it, if any.
 
 use minimq_protocol::body::TopicConfig;
-use minimq_protocol::internal::attributes::RESERVE_TIME;
 use minimq_protocol::name;
+use minimq_protocol::settings::attributes::RESERVE_TIME;
 
 use crate::config::BrokerConfig;
 

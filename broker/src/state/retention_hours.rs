@@ -5,15 +5,14 @@
 
 use minimq_protocol::body::TopicConfig;
 use minimq_protocol::header::PreviewExpiryResponse;
-use minimq_protocol::internal::attributes::RESERVE_TIME;
 use minimq_protocol::name;
-
-use crate::config::BrokerConfig;
+use minimq_protocol::settings::attributes::RESERVE_TIME;
 
 use super::requested_retention::{
     archive_retention_hours, requested_retention_hours, topic_retention_hours,
 };
 use super::tables::Tables;
+use crate::config::BrokerConfig;
 
 impl Tables {
     /// The topic's recorded retention; 0 if the topic is not archived.

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use minimq_protocol::body::{BodyError, DataVersion};
-use minimq_protocol::internal::attributes::AttributeError;
+use minimq_protocol::settings::attributes::AttributeError;
 
 use crate::base::{HashMap, RwLock};
 

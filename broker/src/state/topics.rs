@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use minimq_protocol::body::{BodyError, DataVersion, TopicConfig, TopicConfigWrapper};
-use minimq_protocol::internal::READ_WRITE;
-use minimq_protocol::internal::attributes::{AttributeError, Owner};
+use minimq_protocol::perm::READ_WRITE;
+use minimq_protocol::settings::attributes::{AttributeError, Owner};
 use minimq_protocol::{name, perm};
 
+use super::table::{Entries, Item, Table};
 use crate::base::decode_table;
 use crate::config::BrokerConfig;
-
-use super::table::{Entries, Item, Table};
 
 impl Item for TopicConfig {
     fn name(&self) -> &str {
@@ -32,7 +31,7 @@ impl Item for TopicConfig {
 }
 
 /// All topics of the broker.
-pub type TopicTable = Table<TopicConfig>;
+pub(crate) type TopicTable = Table<TopicConfig>;
 
 impl TopicTable {
     /// The larger of a topic's read and write queue counts. 0 if there is no such topic.

@@ -1,8 +1,7 @@
 //! Per-connection caches of statistics counters (`Item`), so that counting a send or a pull takes no lock and formats
 //! no key. Removing counters raises `Stats::generation`, and each cache then clears itself.
 
-use std::collections::BTreeMap;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use minimq_protocol::name;
@@ -50,33 +49,14 @@ impl PutItems {
 
 /// The counters of the topics that a connection sends to.
 #[derive(Debug, Default)]
-pub struct PutCache {
+pub(crate) struct PutCache {
     generation: u64,
     topics: HashMap<Box<str>, PutItems>,
 }
 
 impl PutCache {
-    /// Counts stored messages as unordered messages of their average size.
-    pub fn count(&mut self, stats: &Stats, stored: &Stored<'_>) {
-        let mut sizes = Sizes::default();
-        let average = stored.bytes / stored.count.max(1);
-        sizes.add_equal(
-            u64::try_from(stored.count).unwrap_or(0),
-            i32::try_from(average).unwrap_or(i32::MAX),
-        );
-        sizes.bytes = u64::try_from(stored.bytes).unwrap_or(0);
-        let stored = StoredMessages {
-            topic: stored.topic,
-            queue_id: stored.queue_id,
-            calls: stored.calls,
-            ordered: false,
-            sizes,
-        };
-        self.count_messages(stats, &stored);
-    }
-
     /// Counts messages of one topic and queue.
-    pub fn count_messages(&mut self, stats: &Stats, stored: &StoredMessages<'_>) {
+    pub(crate) fn count_messages(&mut self, stats: &Stats, stored: &StoredMessages<'_>) {
         let generation = stats.generation();
         if self.generation != generation {
             self.topics.clear();
@@ -100,24 +80,9 @@ impl PutCache {
     }
 }
 
-/// The number and total size of consecutive messages stored in one queue.
+/// Consecutive messages that were stored in one queue.
 #[derive(Debug, Clone, Copy)]
-pub struct Stored<'a> {
-    /// The topic under which the messages are stored.
-    pub topic: &'a str,
-    /// The queue in which the messages are stored.
-    pub queue_id: i32,
-    /// The number of messages.
-    pub count: i64,
-    /// The number of send requests.
-    pub calls: i64,
-    /// Bytes of the records.
-    pub bytes: i64,
-}
-
-/// Like `Stored`, but with a histogram of the sizes, and whether the messages are ordered.
-#[derive(Debug, Clone, Copy)]
-pub struct StoredMessages<'a> {
+pub(crate) struct StoredMessages<'a> {
     /// The topic under which the messages are stored.
     pub topic: &'a str,
     /// The queue in which the messages are stored.
@@ -142,7 +107,7 @@ impl StoredMessages<'_> {
 
 /// The counters for one group's pulls from one queue.
 #[derive(Debug)]
-pub struct GetItems {
+pub(crate) struct GetItems {
     message_count: Arc<Item>,
     byte_count: Arc<Item>,
     latency: Arc<Item>,
@@ -150,13 +115,8 @@ pub struct GetItems {
 }
 
 impl GetItems {
-    /// Records where the next pull starts.
-    pub fn pulled_to(&self, offset: i64) {
-        self.pulled.set_next(offset);
-    }
-
     /// Records how long a read took.
-    pub fn took(&self, ms: i64) {
+    pub(crate) fn took(&self, ms: i64) {
         self.latency.add(ms, 1);
     }
 }
@@ -167,7 +127,7 @@ fn queue_key(group: &str, topic: &str, queue_id: i32) -> String {
 
 impl Stats {
     /// Where a group's next pull from a queue starts; `None` if it has not pulled since the broker was started.
-    pub fn pulled_to(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
+    pub(crate) fn pulled_to(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let pulled = self.pulled.get(&queue_key(group, topic, queue_id))?;
         Some(pulled.next())
     }
@@ -179,7 +139,7 @@ impl Stats {
     }
 
     /// Counts messages that were delivered to a consumer.
-    pub fn got(&self, items: &GetItems, count: usize, bytes: usize) {
+    pub(crate) fn got(&self, items: &GetItems, count: usize, bytes: usize) {
         items.message_count.add(count as i64, 1);
         items.byte_count.add(bytes as i64, 1);
         self.broker_get.add(count as i64, 1);
@@ -190,7 +150,7 @@ type ItemsByTopicAndQueue = HashMap<Box<str>, BTreeMap<i32, Arc<GetItems>>>;
 
 /// The counters of the groups and queues that a connection pulls for.
 #[derive(Debug, Default)]
-pub struct GetCache {
+pub(crate) struct GetCache {
     generation: u64,
     entry_count: usize,
     groups: HashMap<Box<str>, ItemsByTopicAndQueue>,
@@ -198,7 +158,7 @@ pub struct GetCache {
 
 impl GetCache {
     /// The counters for pulls of a group from a queue. With `by_queue`, the latency is measured for each queue.
-    pub fn items(
+    pub(crate) fn items(
         &mut self,
         stats: &Stats,
         group: &str,
@@ -242,7 +202,7 @@ impl GetCache {
 
 #[cfg(test)]
 mod tests {
-    use minimq_protocol::delay_level::DelayLevels;
+    use minimq_protocol::message::delay_level::DelayLevels;
 
     use super::*;
 
@@ -273,29 +233,5 @@ mod tests {
         }
         assert_eq!(use_topic(&others[0]), (MAX_ENTRIES, MAX_ENTRIES));
         assert_eq!(use_topic(last), (1, 1));
-    }
-
-    #[test]
-    fn messages_without_single_sizes_count_with_their_average() {
-        let levels = DelayLevels::parse("1s").unwrap();
-        let stats = Stats::new("C1", &levels, 0);
-        let stored = Stored {
-            topic: "T",
-            queue_id: 0,
-            count: 3,
-            calls: 1,
-            bytes: 6200,
-        };
-        PutCache::default().count(&stats, &stored);
-        for (kind, sum) in [(Kind::TopicPutNums, 3), (Kind::TopicPutSize, 6200)] {
-            assert_eq!(stats.sums(kind), [("T".into(), sum)]);
-        }
-        let puts = stats.puts.of("T");
-        // The average of 2,066 bytes falls into the second bucket, from 1 to 4 KiB.
-        let expected = Sizes {
-            classes: [0, 3, 0, 0, 0, 0, 0],
-            bytes: 6200,
-        };
-        assert_eq!(puts.by_type().collect::<Vec<_>>(), [("normal", expected)]);
     }
 }

@@ -39,7 +39,7 @@ struct Sample {
 
 /// A running total (`value`) and the number of events that contributed to it (`times`).
 #[derive(Debug, Default)]
-pub struct Item {
+pub(crate) struct Item {
     value: AtomicI64,
     times: AtomicI64,
     /// The recent samples, oldest first, indexed by `Period`.
@@ -48,18 +48,18 @@ pub struct Item {
 
 impl Item {
     /// Records `times` events whose values add up to `value`.
-    pub fn add(&self, value: i64, times: i64) {
+    pub(crate) fn add(&self, value: i64, times: i64) {
         self.value.fetch_add(value, Ordering::Relaxed);
         self.times.fetch_add(times, Ordering::Relaxed);
     }
 
     /// The total so far.
-    pub fn sum(&self) -> i64 {
+    pub(crate) fn sum(&self) -> i64 {
         self.value.load(Ordering::Relaxed)
     }
 
     /// Takes a sample.
-    pub fn sample(&self, period: Period, now_ms: i64) {
+    pub(crate) fn sample(&self, period: Period, now_ms: i64) {
         let (interval_ms, max_samples) = period.sampling();
         let mut samples = self.samples.lock();
         let list = &mut samples[period as usize];
@@ -83,7 +83,7 @@ impl Item {
 
     /// The sum, the rate per second (`tps`) and the average per event (`avgpt`) between the period's oldest and newest
     /// sample.
-    pub fn figures(&self, period: Period) -> BrokerStatsItem {
+    pub(crate) fn figures(&self, period: Period) -> BrokerStatsItem {
         let samples = self.samples.lock();
         let list = &samples[period as usize];
         let (Some(first), Some(last)) = (list.front(), list.back()) else {

@@ -19,19 +19,19 @@ mod transactions;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+pub(crate) use cache::{GetCache, GetItems, PutCache, StoredMessages};
+pub(crate) use item::Item;
+pub use item::Period;
 use minimq_protocol::body::BrokerStatsData;
-use minimq_protocol::delay_level::DelayLevels;
+use minimq_protocol::message::delay_level::DelayLevels;
 use minimq_protocol::name;
 use minimq_store::{AppendMessage, AppendOutcome};
-
-pub use cache::{GetCache, GetItems, PutCache, Stored, StoredMessages};
-pub use item::{Item, Period};
 use pull_progress::PullProgress;
-pub use puts::{MessageType, Puts, SIZE_ENDS, Sizes};
-pub use stages::{ReadTimer, SendStages};
-pub use store_stats::{Rate, StoreFigures, Totals};
-pub use table::Table;
-pub use transactions::{Ending, FINISH_ENDS_S, Transactions};
+pub(crate) use puts::{MessageType, Puts, SIZE_ENDS, Sizes};
+pub(crate) use stages::{ReadTimer, SendStages};
+pub(crate) use store_stats::{Rate, StoreFigures};
+pub(crate) use table::Table;
+pub(crate) use transactions::{Ending, FINISH_ENDS_S, Transactions};
 
 /// Group under which delayed messages are counted when they are delivered.
 const SCHEDULE_GROUP: &str = "SCHEDULE_CONSUMER";
@@ -42,7 +42,7 @@ macro_rules! kinds {
     ($($(#[doc = $doc:literal])+ $kind:ident = $name:literal,)*) => {
         /// What is counted. Tools use these names in their requests.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub enum Kind { $($(#[doc = $doc])+ $kind,)* }
+        pub(crate) enum Kind { $($(#[doc = $doc])+ $kind,)* }
 
         impl Kind {
             const ALL: &'static [(Kind, &'static str)] = &[$((Kind::$kind, $name),)*];
@@ -106,20 +106,20 @@ pub struct Stats {
     /// Indexed by the id of a delay level's queue.
     delay: Vec<DelayItems>,
     /// Size histograms of stored messages, by topic.
-    pub puts: Table<Puts>,
+    pub(crate) puts: Table<Puts>,
     /// How far consumers have pulled, by `queueId@topic@group`.
     pulled: Table<PullProgress>,
     /// Ends of transactions, by topic.
-    pub transactions: Table<Transactions>,
+    pub(crate) transactions: Table<Transactions>,
     /// Rates and times of the store.
-    pub store: StoreFigures,
+    pub(crate) store: StoreFigures,
     /// How long the stages of sends take.
-    pub send: SendStages,
+    pub(crate) send: SendStages,
 }
 
 impl Stats {
     /// `cluster` is the key under which the broker's totals are counted.
-    pub fn new(cluster: &str, levels: &DelayLevels, now_ms: i64) -> Self {
+    pub(crate) fn new(cluster: &str, levels: &DelayLevels, now_ms: i64) -> Self {
         let mut stats = Self {
             counters_by_kind: Kind::ALL.iter().map(|_| Table::default()).collect(),
             generation: AtomicU64::new(0),
@@ -153,19 +153,19 @@ impl Stats {
     }
 
     /// Finds or creates the counter of a key.
-    pub fn item(&self, kind: Kind, key: &str) -> Arc<Item> {
+    pub(crate) fn item(&self, kind: Kind, key: &str) -> Arc<Item> {
         self.table(kind).of(key)
     }
 
     /// Each key of this kind with its counter's total.
-    pub fn sums(&self, kind: Kind) -> Vec<(Box<str>, u64)> {
+    pub(crate) fn sums(&self, kind: Kind) -> Vec<(Box<str>, u64)> {
         let items = self.table(kind).all().into_iter();
         let sum = |item: &Item| u64::try_from(item.sum()).unwrap_or(0);
         items.map(|(key, item)| (key, sum(&item))).collect()
     }
 
     /// The minute, hour and day statistics of a key; `None` if nothing was counted under it.
-    pub fn view(&self, stats_name: &str, key: &str) -> Option<BrokerStatsData> {
+    pub(crate) fn view(&self, stats_name: &str, key: &str) -> Option<BrokerStatsData> {
         let (kind, _) = Kind::ALL.iter().find(|(_, name)| *name == stats_name)?;
         let item = self.table(*kind).get(key)?;
         Some(BrokerStatsData {
@@ -176,7 +176,7 @@ impl Stats {
     }
 
     /// Messages that a group has pulled from a topic per second, during the last minute.
-    pub fn group_tps(&self, topic: &str, group: &str) -> f64 {
+    pub(crate) fn group_tps(&self, topic: &str, group: &str) -> f64 {
         let key = format!("{topic}@{group}");
         let item = self.table(Kind::GroupGetNums).get(&key);
         item.map_or(0.0, |item| item.figures(Period::Minute).tps)
@@ -198,24 +198,28 @@ impl Stats {
     }
 
     /// Counts a message that a consumer sent back.
-    pub fn sent_back(&self, topic: &str, group: &str) {
+    pub(crate) fn sent_back(&self, topic: &str, group: &str) {
         self.item(Kind::SendBackNums, &format!("{topic}@{group}"))
             .add(1, 1);
     }
 
     /// Counts a message that became a dead letter of `group`.
-    pub fn became_dead_letter(&self, topic: &str, group: &str) {
+    pub(crate) fn became_dead_letter(&self, topic: &str, group: &str) {
         self.item(Kind::DeadLetters, &format!("{topic}@{group}"))
             .add(1, 1);
     }
 
     /// Counts normal messages that the broker itself stored.
-    pub fn stored_by_broker(&self, messages: &[AppendMessage<'_>], outcomes: &[AppendOutcome]) {
+    pub(crate) fn stored_by_broker(
+        &self,
+        messages: &[AppendMessage<'_>],
+        outcomes: &[AppendOutcome],
+    ) {
         self.stored_by_broker_as(MessageType::Normal, messages, outcomes);
     }
 
     /// Counts messages of one type that the broker itself stored.
-    pub fn stored_by_broker_as(
+    pub(crate) fn stored_by_broker_as(
         &self,
         message_type: MessageType,
         messages: &[AppendMessage<'_>],
@@ -248,7 +252,7 @@ impl Stats {
     }
 
     /// Counts delayed messages that were delivered from a delay level's queue.
-    pub fn delivered(&self, queue_id: i32, count: usize, bytes: usize) {
+    pub(crate) fn delivered(&self, queue_id: i32, count: usize, bytes: usize) {
         let items = usize::try_from(queue_id)
             .ok()
             .and_then(|index| self.delay.get(index));
@@ -259,7 +263,7 @@ impl Stats {
     }
 
     /// Removes the statistics of a topic.
-    pub fn topic_deleted(&self, topic: &str) {
+    pub(crate) fn topic_deleted(&self, topic: &str) {
         self.remove_keys_where(|key| key.split('@').any(|part| part == topic));
     }
 
@@ -272,7 +276,7 @@ impl Stats {
     }
 
     /// Removes the statistics of a group.
-    pub fn group_deleted(&self, group: &str) {
+    pub(crate) fn group_deleted(&self, group: &str) {
         self.remove_keys_where(|key| key.rsplit_once('@').is_some_and(|(_, last)| last == group));
     }
 

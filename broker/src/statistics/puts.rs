@@ -5,12 +5,12 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Upper bounds of the size histogram's buckets, in bytes. One more bucket has all larger messages.
-pub const SIZE_ENDS: [i32; 6] = [1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20];
+pub(crate) const SIZE_ENDS: [i32; 6] = [1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20];
 const BUCKETS: usize = SIZE_ENDS.len() + 1;
 
 /// The type of a message, as a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MessageType {
+pub(crate) enum MessageType {
     /// A plain message.
     Normal,
     /// Consumed in order with the other messages of its sharding key.
@@ -23,7 +23,7 @@ pub enum MessageType {
 
 impl MessageType {
     /// All types with their label values.
-    pub const ALL: [(Self, &'static str); 4] = [
+    pub(crate) const ALL: [(Self, &'static str); 4] = [
         (Self::Normal, "normal"),
         (Self::Fifo, "fifo"),
         (Self::Delay, "delay"),
@@ -33,7 +33,7 @@ impl MessageType {
 
 /// A histogram of record sizes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Sizes {
+pub(crate) struct Sizes {
     /// The number of messages in each bucket. The counts are not cumulative.
     pub classes: [u64; BUCKETS],
     /// The total size of all messages.
@@ -42,12 +42,12 @@ pub struct Sizes {
 
 impl Sizes {
     /// Counts a record.
-    pub fn add(&mut self, size: i32) {
+    pub(crate) fn add(&mut self, size: i32) {
         self.add_equal(1, size);
     }
 
     /// Counts `records` records that each have `size` bytes.
-    pub fn add_equal(&mut self, records: u64, size: i32) {
+    pub(crate) fn add_equal(&mut self, records: u64, size: i32) {
         let bucket = SIZE_ENDS.iter().filter(|end| size > **end).count();
         if let Some(count) = self.classes.get_mut(bucket) {
             *count += records;
@@ -56,7 +56,7 @@ impl Sizes {
     }
 
     /// Merges another histogram into this one.
-    pub fn join(&mut self, other: &Self) {
+    pub(crate) fn join(&mut self, other: &Self) {
         for (count, more) in self.classes.iter_mut().zip(other.classes) {
             *count += more;
         }
@@ -64,7 +64,7 @@ impl Sizes {
     }
 
     /// The total number of messages.
-    pub fn messages(&self) -> u64 {
+    pub(crate) fn messages(&self) -> u64 {
         self.classes.iter().sum()
     }
 }
@@ -77,14 +77,14 @@ struct Counters {
 
 /// The size histograms of one topic's stored messages.
 #[derive(Debug, Default)]
-pub struct Puts {
+pub(crate) struct Puts {
     /// Indexed by `MessageType`. Allocated on first use, since a topic rarely has more than one type.
     types: [OnceLock<Box<Counters>>; MessageType::ALL.len()],
 }
 
 impl Puts {
     /// Counts stored messages of one type.
-    pub fn add(&self, message_type: MessageType, sizes: &Sizes) {
+    pub(crate) fn add(&self, message_type: MessageType, sizes: &Sizes) {
         let Some(counters) = self.types.get(message_type as usize) else {
             return;
         };
@@ -98,7 +98,7 @@ impl Puts {
     }
 
     /// The histogram of each type that has occurred, with the type's name.
-    pub fn by_type(&self) -> impl Iterator<Item = (&'static str, Sizes)> {
+    pub(crate) fn by_type(&self) -> impl Iterator<Item = (&'static str, Sizes)> {
         let types = self.types.iter().zip(MessageType::ALL);
         types.filter_map(|(counters, (_, name))| {
             let counters = counters.get()?;

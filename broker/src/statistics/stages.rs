@@ -11,7 +11,7 @@ const TIME_ONE_IN: u32 = 32;
 
 /// Sums over the reads that were timed. The four stages are in nanoseconds.
 #[derive(Debug, Default)]
-pub struct SendStages {
+pub(crate) struct SendStages {
     reads: AtomicU64,
     messages: AtomicU64,
     parse: AtomicU64,
@@ -22,7 +22,7 @@ pub struct SendStages {
 
 impl SendStages {
     /// The name and the current value of each sum.
-    pub fn snapshot(&self) -> [(&'static str, u64); 6] {
+    pub(crate) fn snapshot(&self) -> [(&'static str, u64); 6] {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         [
             ("timed_reads", load(&self.reads)),
@@ -37,7 +37,7 @@ impl SendStages {
 
 /// Times some reads of a connection. Each stage ends where the next one starts.
 #[derive(Debug, Default)]
-pub struct ReadTimer {
+pub(crate) struct ReadTimer {
     reads: u32,
     running: Option<TimedRead>,
 }
@@ -53,7 +53,7 @@ struct TimedRead {
 
 impl ReadTimer {
     /// Starts the stage in which frames are parsed.
-    pub fn begin(&mut self) {
+    pub(crate) fn begin(&mut self) {
         self.reads = self.reads.wrapping_add(1);
         self.running = self.reads.is_multiple_of(TIME_ONE_IN).then(|| TimedRead {
             stage_started: Instant::now(),
@@ -65,7 +65,7 @@ impl ReadTimer {
 
     /// Ends the current stage and starts the next. Call it three times: after parsing, appending, and building the
     /// answers.
-    pub fn stage(&mut self) {
+    pub(crate) fn stage(&mut self) {
         if let Some(running) = &mut self.running {
             let nanos = lap(&mut running.stage_started);
             if let Some(stage) = running.stages.get_mut(running.current_stage) {
@@ -75,20 +75,15 @@ impl ReadTimer {
         }
     }
 
-    /// Discards the timing of this read. Call it before other work that would distort the stage times.
-    pub fn give_up(&mut self) {
-        self.running = None;
-    }
-
     /// Sets the number of messages in the read.
-    pub fn messages(&mut self, count: usize) {
+    pub(crate) fn messages(&mut self, count: usize) {
         if let Some(running) = &mut self.running {
             running.messages = count;
         }
     }
 
     /// Ends the write stage, and adds the read's times to `sums`. A read without sends is not counted.
-    pub fn written(&mut self, sums: &SendStages) {
+    pub(crate) fn written(&mut self, sums: &SendStages) {
         let Some(mut running) = self.running.take() else {
             return;
         };
@@ -148,12 +143,6 @@ mod tests {
         assert_eq!(timed(&sums), (1, 5));
         // Three more reads are timed, with two messages each.
         (0..3 * TIME_ONE_IN).for_each(|_| read(&mut timer, &sums, 2));
-        assert_eq!(timed(&sums), (4, 11));
-        // The next read that would be timed is given up.
-        (1..TIME_ONE_IN).for_each(|_| read(&mut timer, &sums, 2));
-        timer.begin();
-        timer.give_up();
-        timer.written(&sums);
         assert_eq!(timed(&sums), (4, 11));
     }
 }

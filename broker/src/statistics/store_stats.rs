@@ -43,7 +43,7 @@ struct Sample {
 
 /// The rates that the broker reports.
 #[derive(Debug, Clone, Copy)]
-pub enum Rate {
+pub(crate) enum Rate {
     /// Messages stored.
     Put,
     /// Gets that found something.
@@ -76,7 +76,7 @@ struct MinuteHistograms {
 
 /// Statistics of the store. The counters are atomics, updated once for each batch of messages.
 #[derive(Debug)]
-pub struct StoreFigures {
+pub(crate) struct StoreFigures {
     found: AtomicU64,
     missed: AtomicU64,
     delivered: AtomicU64,
@@ -89,7 +89,7 @@ pub struct StoreFigures {
 
 /// Totals at the last two midnights and now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Totals {
+pub(crate) struct Totals {
     /// At the start of yesterday.
     pub yesterday: u64,
     /// At the start of today.
@@ -149,7 +149,7 @@ impl StoreFigures {
     }
 
     /// Records how long it took to store messages.
-    pub fn put_took(&self, messages: u64, time: Duration) {
+    pub(crate) fn put_took(&self, messages: u64, time: Duration) {
         let ms = time.as_millis() as u64;
         let bucket = COARSE_BUCKETS
             .iter()
@@ -163,7 +163,7 @@ impl StoreFigures {
     }
 
     /// Records a read of a queue, with the number of messages found.
-    pub fn get_took(&self, messages: usize, time: Duration) {
+    pub(crate) fn get_took(&self, messages: usize, time: Duration) {
         if messages > 0 {
             self.found.fetch_add(1, Ordering::Relaxed);
             self.delivered.fetch_add(messages as u64, Ordering::Relaxed);
@@ -205,7 +205,7 @@ impl StoreFigures {
 
     /// The rates per second over the last 10, 60 and 600 s, separated by spaces. A window without enough samples yields
     /// an empty string.
-    pub fn rates(&self, rate: Rate) -> String {
+    pub(crate) fn rates(&self, rate: Rate) -> String {
         let count = |sample: &Sample| match rate {
             Rate::Put => sample.put,
             Rate::Found => sample.found,
@@ -231,28 +231,28 @@ impl StoreFigures {
     }
 
     /// The totals of stored messages at the last two midnights. The caller supplies the current total as `now`.
-    pub fn put_totals(&self, now: u64) -> Totals {
+    pub(crate) fn put_totals(&self, now: u64) -> Totals {
         totals(self.history.lock().put_at_midnight, now)
     }
 
     /// The totals of messages delivered to consumers, at the last two midnights and now.
-    pub fn given_totals(&self) -> Totals {
+    pub(crate) fn given_totals(&self) -> Totals {
         let now = self.delivered.load(Ordering::Relaxed);
         totals(self.history.lock().delivered_at_midnight, now)
     }
 
     /// The longest put, ms.
-    pub fn put_longest_ms(&self) -> i64 {
+    pub(crate) fn put_longest_ms(&self) -> i64 {
         self.put_longest_ms.load(Ordering::Relaxed)
     }
 
     /// The longest get, ms.
-    pub fn get_longest_ms(&self) -> i64 {
+    pub(crate) fn get_longest_ms(&self) -> i64 {
         self.get_longest_ms.load(Ordering::Relaxed)
     }
 
     /// The number of messages stored in the last full minute, for each latency bucket. `None` during the first minute.
-    pub fn put_distribution(&self) -> Option<String> {
+    pub(crate) fn put_distribution(&self) -> Option<String> {
         let history = self.history.lock();
         let minute = history.last_minute.as_ref()?;
         let mut text = String::new();
@@ -263,7 +263,7 @@ impl StoreFigures {
     }
 
     /// The latency of the last minute's puts at this quantile (0 to 1), ms.
-    pub fn put_latency_ms(&self, quantile: f64) -> f64 {
+    pub(crate) fn put_latency_ms(&self, quantile: f64) -> f64 {
         let history = self.history.lock();
         let counts: Vec<u64> = match &history.last_minute {
             Some(minute) => minute.fine.clone(),

@@ -9,7 +9,7 @@ use super::MAX_KEYS;
 
 /// Maps each name to its counters, a `T`. Holds at most `MAX_KEYS` names.
 #[derive(Debug, Default)]
-pub struct Table<T> {
+pub(crate) struct Table<T> {
     by_name: RwLock<HashMap<Box<str>, Arc<T>>>,
     /// Shared by all names that do not fit in the map. Never reported.
     overflow: Arc<T>,
@@ -18,7 +18,7 @@ pub struct Table<T> {
 impl<T: Default> Table<T> {
     /// Returns the counters for `name`, creating them if needed. If the map is full, a new name gets the overflow
     /// counters.
-    pub fn of(&self, name: &str) -> Arc<T> {
+    pub(crate) fn of(&self, name: &str) -> Arc<T> {
         if let Some(counters) = self.by_name.read().get(name) {
             return counters.clone();
         }
@@ -30,12 +30,12 @@ impl<T: Default> Table<T> {
     }
 
     /// The counters of a name, if they exist.
-    pub fn get(&self, name: &str) -> Option<Arc<T>> {
+    pub(crate) fn get(&self, name: &str) -> Option<Arc<T>> {
         self.by_name.read().get(name).cloned()
     }
 
     /// Returns a copy of all entries, so that the caller can iterate without holding the lock.
-    pub fn all(&self) -> Vec<(Box<str>, Arc<T>)> {
+    pub(crate) fn all(&self) -> Vec<(Box<str>, Arc<T>)> {
         let by_name = self.by_name.read();
         by_name
             .iter()
@@ -48,7 +48,7 @@ impl<T: Default> Table<T> {
     }
 
     /// Removes the names for which `should_remove` returns true.
-    pub fn forget(&self, should_remove: impl Fn(&str) -> bool) {
+    pub(crate) fn forget(&self, should_remove: impl Fn(&str) -> bool) {
         self.by_name.write().retain(|name, _| !should_remove(name));
     }
 }

@@ -4,11 +4,11 @@
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 /// Upper bounds of the buckets of the commit latency histogram, in seconds. One more bucket has all longer times.
-pub const FINISH_ENDS_S: [u64; 6] = [5, 60, 600, 3600, 43_200, 86_400];
+pub(crate) const FINISH_ENDS_S: [u64; 6] = [5, 60, 600, 3600, 43_200, 86_400];
 
 /// How a transaction ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ending {
+pub(crate) enum Ending {
     /// The message was committed, and can be consumed.
     Commit,
     /// The message was rolled back.
@@ -19,7 +19,7 @@ pub enum Ending {
 
 /// Counts of one topic since the broker started.
 #[derive(Debug, Default)]
-pub struct Transactions {
+pub(crate) struct Transactions {
     open: AtomicI64,
     /// The number of transactions that were rolled back.
     pub rolled_back: AtomicU64,
@@ -31,13 +31,13 @@ pub struct Transactions {
 
 impl Transactions {
     /// Records the start of a transaction.
-    pub fn begun(&self) {
+    pub(crate) fn begun(&self) {
         self.open.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Records the end of a transaction that started `age_ms` ago. `was_counted_open` is false if the transaction
     /// started before this broker did.
-    pub fn ended(&self, ending: Ending, age_ms: i64, was_counted_open: bool) {
+    pub(crate) fn ended(&self, ending: Ending, age_ms: i64, was_counted_open: bool) {
         if was_counted_open {
             self.open.fetch_sub(1, Ordering::Relaxed);
         }
@@ -61,7 +61,7 @@ impl Transactions {
     }
 
     /// The number of transactions that have not ended.
-    pub fn open(&self) -> i64 {
+    pub(crate) fn open(&self) -> i64 {
         self.open.load(Ordering::Relaxed).max(0)
     }
 }

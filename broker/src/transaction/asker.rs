@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Chooses which producer to ask. All producer groups share one counter.
 #[derive(Debug, Default)]
-pub struct Asker {
+pub(crate) struct Asker {
     counter: AtomicUsize,
 }
 

@@ -1,7 +1,7 @@
 //! Decides what a round of transaction checks does with one half message.
 
 use minimq_protocol::message::MessageView;
-use minimq_protocol::properties::name as property;
+use minimq_protocol::message::properties::name as property;
 
 use super::half;
 

@@ -10,23 +10,21 @@ use std::time::Duration;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{EndTransactionRequest, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK};
 use minimq_protocol::message::MessageView;
-use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::message::properties::{PropertiesBuf, name as property};
+use minimq_protocol::message::sys_flag::message as message_flag;
 use minimq_protocol::name;
-use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_protocol::refusal::RefusalKind;
-use minimq_protocol::sys_flag::message as message_flag;
 use minimq_store::{AppendMessage, Blocking, PhysicalOffset, ReadError, Store};
 use tokio::sync::Semaphore;
 
+use super::{Transactions, half};
 use crate::base::{Refusal, in_thread, may_block};
 use crate::config::BrokerConfig;
-use crate::log::is_target_topic_deleted;
 use crate::log::journal::{Origin, StoreLog, Writer, first_half_offset};
 use crate::log::records::{append_refusal, copy_of, delay_target, with_properties};
-use crate::log::{Durability, PendingChange};
+use crate::log::{Durability, PendingChange, is_target_topic_deleted};
 use crate::statistics::{Ending, MessageType};
-
-use super::{Transactions, half};
 
 /// How long a repeated end waits until the key index covers the first commit or rollback.
 const INDEX_WAIT: Duration = Duration::from_secs(2);

@@ -5,20 +5,18 @@ use std::time::Duration;
 
 use minimq_protocol::code::response;
 use minimq_protocol::message::MessageView;
+use minimq_protocol::message::properties::{Properties, PropertiesBuf, name as property};
 use minimq_protocol::name;
-use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
 use minimq_store::{AppendError, AppendMessage, AppendResult};
-
-use crate::base::{Refusal, may_block};
-use crate::log::DiskAllowance;
-use crate::log::is_target_topic_deleted;
-use crate::log::journal::{Origin, first_half_offset};
-use crate::log::records::internal_message;
-use crate::statistics::Ending;
-use crate::waiting::WaitQueue;
 
 use super::Transactions;
 use super::end::rollback_properties;
+use crate::base::{Refusal, may_block};
+use crate::log::journal::{Origin, first_half_offset};
+use crate::log::records::internal_message;
+use crate::log::{DiskAllowance, is_target_topic_deleted};
+use crate::statistics::Ending;
+use crate::waiting::WaitQueue;
 
 /// The id of the only queue in each of the internal topics for half messages, op messages and discarded half messages.
 pub(super) const QUEUE: i32 = 0;

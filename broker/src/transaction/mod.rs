@@ -20,12 +20,15 @@ mod stuck;
 
 use std::sync::Arc;
 
+pub(crate) use asker::Asker;
+pub(crate) use end::{EndOutcome, EndStart};
 use futures_util::future::BoxFuture;
+pub(crate) use half::{STARTED_MS_PROPERTY, real_queue};
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
-use minimq_protocol::delay_level::DelayLevels;
 use minimq_protocol::message::MessageView;
-use minimq_protocol::properties::PropertiesBuf;
+use minimq_protocol::message::delay_level::DelayLevels;
+use minimq_protocol::message::properties::PropertiesBuf;
 use minimq_store::{AppendResult, Store};
 use tokio_util::sync::CancellationToken;
 
@@ -36,10 +39,6 @@ use crate::metadata::Metadata;
 use crate::state::OffsetTable;
 use crate::statistics::Stats;
 use crate::waiting::Waiting;
-
-pub(crate) use asker::Asker;
-pub(crate) use end::{EndOutcome, EndStart};
-pub(crate) use half::{STARTED_MS_PROPERTY, real_queue};
 
 pub(crate) struct Transactions {
     pub(crate) config: Arc<Config<BrokerConfig>>,

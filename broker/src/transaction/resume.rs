@@ -3,17 +3,16 @@
 //! Its message is copied back to the queue of half messages with a check count of 0, so that the producer is asked
 //! again.
 
-use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::message::properties::name as property;
 use minimq_protocol::name;
-use minimq_protocol::properties::name as property;
 use minimq_store::AppendMessage;
 
+use super::{Transactions, half};
 use crate::base::Refusal;
 use crate::log::journal::{Origin, first_half_offset};
 use crate::log::records::{copy_of, message_at, with_properties};
 use crate::log::{DiskAllowance, PendingChange};
-
-use super::{Transactions, half};
 
 impl Transactions {
     /// `id` is the offset id of the half message, which encodes its log offset.

@@ -22,27 +22,25 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use minimq_protocol::message::MessageView;
+use minimq_protocol::message::properties::{PropertiesBuf, name as property};
 use minimq_protocol::name;
-use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_store::{
     AppendMessage, AppendResult, Blocking, GetRequest, GetStatus, NoFilter, QueueOffset,
 };
 use tokio::task::JoinError;
 use tokio::time::Instant;
 
-use crate::base::{Refusal, in_thread};
-use crate::config::BrokerConfig;
-use crate::log::is_target_topic_deleted;
-use crate::log::journal::{Origin, first_half_offset};
-use crate::log::records::{copy_of, with_properties};
-use crate::log::{DiskAllowance, Durability};
-use crate::statistics::Ending;
-use crate::waiting::{Work, copy_fits};
-
 use super::decide::{Decision, HalfMessageInfo, QUICK_CHECKS, ROUNDS_PER_SLOW_CHECK, RoundRules};
 use super::half::{BATCH, QUEUE};
 use super::stuck::{Cause, StuckTransactions};
 use super::{Transactions, half};
+use crate::base::{Refusal, in_thread};
+use crate::config::BrokerConfig;
+use crate::log::journal::{Origin, first_half_offset};
+use crate::log::records::{copy_of, with_properties};
+use crate::log::{DiskAllowance, Durability, is_target_topic_deleted};
+use crate::statistics::Ending;
+use crate::waiting::{Work, copy_fits};
 
 /// Time limit of a round. The next round continues where it stopped.
 const MAX_ROUND_TIME: Duration = Duration::from_secs(60);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use minimq_protocol::header::{UNASKED_TRANSACTIONS, UNDECIDED_TRANSACTIONS};
 use minimq_protocol::message::MessageView;
-use minimq_protocol::properties::name as property;
+use minimq_protocol::message::properties::name as property;
 
 /// Clients choose the group names, so the number of counts and the length of each name are limited.
 const MAX_COUNTS: usize = 100;

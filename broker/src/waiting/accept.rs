@@ -2,8 +2,8 @@
 //! time.
 
 use minimq_protocol::code::response;
-use minimq_protocol::properties::Properties;
-use minimq_protocol::timer::Wish as TimerProperty;
+use minimq_protocol::message::properties::Properties;
+use minimq_protocol::message::timer::Wish as TimerProperty;
 
 use crate::base::Refusal;
 use crate::config::BrokerConfig;

@@ -2,16 +2,15 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use minimq_protocol::internal::remains::{RemainingMessages, RemainsKind};
 use minimq_protocol::name;
-
-use crate::base::Refusal;
-use crate::log::journal::first_half_offset;
-use crate::state::TIMERS_PER_BLOCK;
+use minimq_protocol::report::remains::{RemainingMessages, RemainsKind};
 
 use super::Waiting;
 use super::queue::{WaitKind, WaitQueue, WaitingRecord};
 use super::schedule::Timer;
+use crate::base::Refusal;
+use crate::log::journal::first_half_offset;
+use crate::state::TIMERS_PER_BLOCK;
 
 /// Limit on the record bytes read from one queue. A message's topic is only in its record, so messages beyond the limit
 /// are counted without a topic.

@@ -5,21 +5,20 @@
 //! `Timer` stands for a waiting message of either kind.
 
 use minimq_protocol::code::response;
+use minimq_protocol::message::properties::{MAX_PROPERTIES_LEN, PropertiesBuf, name as property};
 use minimq_protocol::message::{BLANK_LEN, MessageView};
 use minimq_protocol::name::{SCHEDULE_TOPIC, TIMER_TOPIC};
-use minimq_protocol::properties::{MAX_PROPERTIES_LEN, PropertiesBuf, name as property};
 use minimq_store::{AppendMessage, Store};
 
+use super::Waiting;
+use super::queue::{WaitKind, WaitQueue, WaitingRecord};
+use super::schedule::Timer;
 use crate::base::Refusal;
 use crate::log::is_target_topic_deleted;
 use crate::log::journal::Origin;
 use crate::log::records::{copy_of, with_properties};
 use crate::state::Tables;
 use crate::statistics::MessageType;
-
-use super::Waiting;
-use super::queue::{WaitKind, WaitQueue, WaitingRecord};
-use super::schedule::Timer;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CopyTarget {

@@ -5,19 +5,18 @@ use std::collections::BTreeSet;
 
 use minimq_protocol::body::{WaitingMessage, WaitingMessageList};
 use minimq_protocol::header::GetWaitingMessagesRequest;
-use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::message::properties::name as property;
+use minimq_protocol::message::timer::{RecallHandle, stored_due_ms};
 use minimq_protocol::name::TIMER_TOPIC;
-use minimq_protocol::properties::name as property;
-use minimq_protocol::timer::{RecallHandle, stored_due_ms};
-
-use crate::base::Refusal;
-use crate::log::journal::first_half_offset;
-use crate::state::TIMERS_PER_BLOCK;
 
 use super::Waiting;
 use super::listings::PageCursor;
 use super::queue::{WaitQueue, WaitingRecord};
 use super::schedule::Timer;
+use crate::base::Refusal;
+use crate::log::journal::first_half_offset;
+use crate::state::TIMERS_PER_BLOCK;
 
 const MAX_PAGE_SIZE: usize = 256;
 const MAX_LISTED_TRANSACTIONS: usize = 10_000;

@@ -29,10 +29,16 @@ mod timers;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub(crate) use accept::{invalid_timer_value, refuse_timer, validated_due_ms};
+pub(crate) use census::Census;
+pub(crate) use copy::copy_fits;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
-use minimq_protocol::delay_level::DelayLevels;
+use minimq_protocol::message::delay_level::DelayLevels;
 use minimq_store::Store;
+pub(crate) use queue::WaitQueue;
+pub(crate) use schedule::Timer;
+pub(crate) use timers::{LATENESS_BUCKETS_MS, Timers};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -42,13 +48,6 @@ use crate::log::Log;
 use crate::metadata::Metadata;
 use crate::state::{DelayQueue, TopicTable};
 use crate::statistics::Stats;
-
-pub(crate) use accept::{invalid_timer_value, refuse_timer, validated_due_ms};
-pub(crate) use census::Census;
-pub(crate) use copy::copy_fits;
-pub(crate) use queue::WaitQueue;
-pub(crate) use schedule::Timer;
-pub(crate) use timers::{LATENESS_BUCKETS_MS, Timers};
 
 pub(crate) struct Waiting {
     pub(crate) config: Arc<Config<BrokerConfig>>,

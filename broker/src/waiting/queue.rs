@@ -10,19 +10,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use minimq_journal::{LETTER_MOVER_GROUP, LETTER_QUEUE_ID};
 use minimq_protocol::message::MessageView;
+use minimq_protocol::message::properties::name as property;
+use minimq_protocol::message::timer::{added, stored_due_ms};
 use minimq_protocol::name;
 use minimq_protocol::name::{JOURNAL_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC};
-use minimq_protocol::properties::name as property;
-use minimq_protocol::timer::{added, stored_due_ms};
-use minimq_store::consume_queue::ConsumeQueue;
-use minimq_store::consume_queue::QueueEntry;
-use minimq_store::internal::{QueueUsage, intact_records};
+use minimq_store::consume_queue::usage::QueueUsage;
+use minimq_store::consume_queue::{ConsumeQueue, QueueEntry};
 use minimq_store::{Blocking, PhysicalOffset, ReadError, Store, StoreError};
 
+use super::schedule::{Timer, TimerEntries};
 use crate::log::is_target_topic_deleted;
 use crate::state::{TIMERS_PER_BLOCK, Tables};
-
-use super::schedule::{Timer, TimerEntries};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum WaitKind {
@@ -148,7 +146,7 @@ impl<'s> WaitQueue<'s> {
         let locations: Vec<_> = locations
             .map(|timer| (PhysicalOffset(timer.log_offset), timer.size as usize))
             .collect();
-        let mut records = intact_records(self.store, &locations)?.into_iter();
+        let mut records = self.store.reader().intact_records(&locations)?.into_iter();
         let next_message = |timer: &Timer| {
             let found = (timer.size > 0).then(|| records.next()?).flatten();
             let record = self.checked_record(timer, found)?;

@@ -12,19 +12,18 @@ use std::time::Duration;
 use minimq_protocol::code::response;
 use minimq_protocol::header::RecallMessageRequest;
 use minimq_protocol::message::MessageView;
+use minimq_protocol::message::properties::name as property;
+use minimq_protocol::message::timer::{RecallHandle, Wish as TimerProperty, stored_due_ms};
 use minimq_protocol::name::TIMER_TOPIC;
-use minimq_protocol::properties::name as property;
 use minimq_protocol::refusal::RefusalKind;
-use minimq_protocol::timer::{RecallHandle, Wish as TimerProperty, stored_due_ms};
 use minimq_store::{Blocking, PhysicalOffset, ReadError, StoreError};
 
+use super::Waiting;
+use super::queue::WaitQueue;
 use crate::base::Refusal;
 use crate::log::PendingChange;
 use crate::log::journal::{Origin, StoreLog, Writer};
 use crate::state::{Change, TIMERS_PER_BLOCK};
-
-use super::Waiting;
-use super::queue::WaitQueue;
 
 /// How long a request waits for the key index to catch up with the commit log.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(2);
@@ -249,8 +248,7 @@ impl Waiting {
             return Err(Refusal::unavailable(RefusalKind::TooFewInSync, why));
         }
         let reader = self.store.reader();
-        let mut offsets = minimq_store::internal::offsets_with_key(
-            &self.store,
+        let mut offsets = self.store.reader().offsets_with_key(
             topic,
             key,
             0..=i64::MAX,

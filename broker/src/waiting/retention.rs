@@ -8,13 +8,12 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use minimq_store::{PhysicalOffset, Store, internal};
-
-use crate::base::may_block;
-use crate::log::DiskAllowance;
+use minimq_store::{PhysicalOffset, Store};
 
 use super::Waiting;
 use super::queue::{WaitKind, WaitQueue};
+use crate::base::may_block;
+use crate::log::DiskAllowance;
 
 /// Moving messages is worthwhile only if more than 1/8 of the log is other data.
 const MIN_GAIN_DIVISOR: i64 = 8;
@@ -48,7 +47,7 @@ impl RetainedLog {
             // A dead-letter topic that is deleted and created again uses its queue offsets anew.
             let cached = cache.get(&key).filter(|(cached_offset, at)| {
                 *cached_offset == queue_offset
-                    && !internal::is_topic_deleted(store, queue.topic(), PhysicalOffset(*at))
+                    && !store.is_topic_deleted(queue.topic(), PhysicalOffset(*at))
             });
             let read = || may_block(|| queue.log_offset(queue_offset)).ok().flatten();
             let Some(log_offset) = cached.map(|(_, at)| *at).or_else(read) else {
@@ -145,7 +144,7 @@ impl Waiting {
         // the deletion of old files.
         let bytes =
             (move_bytes + reserve.snapshot_len.load(Ordering::Relaxed)).min(file_size * 7 / 4);
-        internal::set_reserved_bytes(&self.store, bytes as usize);
+        self.store.set_reserved_bytes(bytes as usize);
     }
 
     /// The log offset below which waiting messages must be moved, because retention at this broker or a slave wants to

@@ -23,7 +23,6 @@ pub const RESTORED: &str = "restored";
 
 /// A marker file in a restored store. A broker that finds it stops following its cluster's catalog, because deletions
 /// recorded there would undo the restore. Nor does it give up any of its log to a master.
-#[doc(hidden)]
 pub const LEAVE_CATALOG: &str = "leave-catalog";
 
 /// The queue list for a backup that starts at log offset `first`, in the format of the file `queues`. It has what
@@ -108,11 +107,7 @@ impl Restoring {
     }
 
     /// Continues an interrupted restore that has written the log range `range`. Deletes the files outside that range.
-    pub(crate) fn resume(
-        root: &Path,
-        file_size: i64,
-        range: Range<i64>,
-    ) -> Result<Self, StoreError> {
+    pub fn resume(root: &Path, file_size: i64, range: Range<i64>) -> Result<Self, StoreError> {
         let mut restoring = Self {
             root: root.to_owned(),
             file_size,
@@ -136,18 +131,14 @@ impl Restoring {
         Ok(restoring)
     }
 
-    pub(crate) fn sync(&self) -> Result<(), StoreError> {
+    pub fn sync(&self) -> Result<(), StoreError> {
         let folder = self.log_folder();
         let synced = self.last_file.iter().try_for_each(|file| file.sync_data());
         map_write_error(&folder, synced.and_then(|()| RealDisk.sync_folder(&folder)))
     }
 
     /// Reads back a range of the unfinished log in `root`. The range must lie within one file.
-    pub(crate) fn read(
-        root: &Path,
-        file_size: i64,
-        range: Range<i64>,
-    ) -> Result<Vec<u8>, StoreError> {
+    pub fn read(root: &Path, file_size: i64, range: Range<i64>) -> Result<Vec<u8>, StoreError> {
         let offset_in_file = range.start % file_size;
         let name = file_name(range.start - offset_in_file);
         let path = root.join(UNFINISHED_LOG).join(name);

@@ -1,9 +1,9 @@
 //! Computes when delayed messages are due (`ScheduleMessageService` of RocketMQ 4.9.8). Until then they wait in an
 //! internal topic: `SCHEDULE_TOPIC` if they have a delay level, or `TIMER_TOPIC` if they have an exact delivery time.
 
+use minimq_protocol::message::properties::{Properties, name};
+use minimq_protocol::message::{delay_level, timer};
 use minimq_protocol::name::TIMER_TOPIC;
-use minimq_protocol::properties::{Properties, name};
-use minimq_protocol::{delay_level, timer};
 
 use crate::error::StoreError;
 

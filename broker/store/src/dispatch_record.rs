@@ -1,12 +1,12 @@
 //! The fields of a commit-log record that dispatch needs.
 
-use minimq_protocol::hash::tags_code;
 use minimq_protocol::message::RecordRef;
-use minimq_protocol::name::{SCHEDULE_TOPIC, TIMER_TOPIC};
-use minimq_protocol::properties::{Properties, name};
-use minimq_protocol::sys_flag::message::{
+use minimq_protocol::message::hash::tags_code;
+use minimq_protocol::message::properties::{Properties, name};
+use minimq_protocol::message::sys_flag::message::{
     TRANSACTION_COMMIT, TRANSACTION_NONE, TRANSACTION_ROLLBACK, transaction,
 };
+use minimq_protocol::name::{SCHEDULE_TOPIC, TIMER_TOPIC};
 
 use crate::delay_level::DelayLevels;
 use crate::offset::{PhysicalOffset, QueueOffset};

@@ -27,7 +27,7 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use minimq_protocol::internal::epoch::{EPOCHS_PER_GENERATION, begins_generation, generation};
+use minimq_protocol::replication::epoch::{EPOCHS_PER_GENERATION, begins_generation, generation};
 use parking_lot::Mutex;
 
 use crate::append::whole_len;
@@ -73,7 +73,7 @@ impl Epoch {
 }
 
 /// The last of `epochs` that a log which ends at `end` has reached.
-pub(crate) fn last_reached_epoch(epochs: &[Epoch], end: PhysicalOffset) -> Option<&Epoch> {
+pub fn last_reached_epoch(epochs: &[Epoch], end: PhysicalOffset) -> Option<&Epoch> {
     epochs.iter().rfind(|epoch| epoch.is_reached_at(end))
 }
 

@@ -71,7 +71,6 @@ pub enum StoreError {
 impl StoreError {
     /// The error for a store whose consume queues refer to messages although `folder`, the folder of the commit log,
     /// has no log file.
-    #[doc(hidden)]
     #[must_use]
     pub fn missing_log(folder: &Path) -> Self {
         Self::Config {
@@ -86,7 +85,7 @@ impl StoreError {
 
     /// Whether the disk is full, or a quota is used up.
     pub(crate) fn lacks_space(&self) -> bool {
-        matches!(self, Self::Io { source, .. } if minimq_common::internal::lacks_space(source))
+        matches!(self, Self::Io { source, .. } if minimq_common::atomic_file::lacks_space(source))
     }
 
     /// An [`StoreError::Io`].

@@ -181,7 +181,6 @@ impl Gate {
 
     /// Whether the store itself cannot write, as master or as slave, because of a failed write or sync, a full disk, or
     /// a failure to fill the consume queues.
-    #[doc(hidden)]
     #[must_use]
     pub fn cannot_write(&self) -> bool {
         let reasons = self.reasons.read();

@@ -106,117 +106,68 @@
 
 #![deny(unsafe_code)]
 
-#[doc(hidden)]
 pub mod append;
-#[doc(hidden)]
 pub mod backup;
-#[doc(hidden)]
 pub mod checkpoint;
-#[doc(hidden)]
 pub mod clock;
-#[doc(hidden)]
 pub mod commit_log;
-mod compat;
-#[doc(hidden)]
 pub mod config;
-#[doc(hidden)]
 pub mod consume_queue;
-#[doc(hidden)]
 pub mod counters;
-#[doc(hidden)]
 pub mod damage;
-#[doc(hidden)]
 pub mod delay_level;
-#[doc(hidden)]
 pub mod dispatch;
-#[doc(hidden)]
 pub mod dispatch_record;
-#[doc(hidden)]
 pub mod epochs;
-#[doc(hidden)]
 pub mod error;
-#[doc(hidden)]
 pub mod flush;
-#[doc(hidden)]
 pub mod gate;
 #[cfg(test)]
 mod golden;
-mod heap;
-#[doc(hidden)]
+pub mod heap;
 pub mod index;
-#[doc(hidden)]
-pub mod internal;
-#[doc(hidden)]
 pub mod io;
 mod log_check;
-#[doc(hidden)]
 pub mod log_store;
-mod numbering;
-#[doc(hidden)]
+pub mod numbering;
 pub mod offset;
-mod padding;
-mod patch;
+pub mod padding;
+pub mod patch;
 mod prefetch;
-#[doc(hidden)]
 pub mod read;
 mod recent_records;
 mod record_location;
-#[doc(hidden)]
 pub mod recovery;
-#[doc(hidden)]
 pub mod region;
-mod repair;
-#[doc(hidden)]
+pub mod repair;
 pub mod retention;
-mod scrub;
-#[doc(hidden)]
+pub mod scrub;
 pub mod signal;
-mod sizes;
-mod small_file;
-#[doc(hidden)]
+pub mod sizes;
+pub mod small_file;
 pub mod store;
-mod sync_monitor;
+pub mod sync_monitor;
 mod thread;
-#[doc(hidden)]
 pub mod verify;
 
-#[doc(hidden)]
 pub use append::message::{AppendMessage, AppendOutcome, AppendResult};
-#[doc(hidden)]
 pub use append::{Appended, Author, ReplicaAppended, whole_len};
-#[doc(hidden)]
 pub use clock::StoreClock;
-#[doc(hidden)]
 pub use commit_log::preallocator::RoomTicket;
-#[doc(hidden)]
 pub use commit_log::{CommitLog, LogRead};
-#[doc(hidden)]
 pub use config::{FlushDiskType, StoreConfig, StoreRole};
-#[doc(hidden)]
 pub use consume_queue::{Blocking, ReadError};
-#[doc(hidden)]
 pub use delay_level::DelayLevels;
-#[doc(hidden)]
 pub use dispatch::{DispatchListener, Dispatched, FilterBits};
-#[doc(hidden)]
 pub use dispatch_record::DispatchRecord;
-#[doc(hidden)]
 pub use epochs::{Beginning, Epoch, EpochsContent, MOST_EPOCHS, Member, common_len, common_point};
-#[doc(hidden)]
 pub use error::{AppendError, ReplicaError};
 pub use error::{Refusal, StoreError};
-#[doc(hidden)]
 pub use flush::{FlushOutcome, FlushWaiter};
-#[doc(hidden)]
 pub use gate::Shut;
-#[doc(hidden)]
 pub use log_store::LogStore;
-#[doc(hidden)]
 pub use offset::{PhysicalOffset, QueueOffset};
-#[doc(hidden)]
 pub use read::{GetRequest, GetResult, GetStatus, MessageFilter, NoFilter, QueryResult, Reader};
 pub use recovery::RecoveryProgress;
-#[doc(hidden)]
 pub use recovery::RecoveryReport;
-#[doc(hidden)]
 pub use store::Store;

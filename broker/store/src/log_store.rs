@@ -5,7 +5,7 @@
 
 mod findings;
 mod open;
-pub(crate) mod truncation;
+pub mod truncation;
 pub(crate) mod unfinished_restore;
 
 use std::any::Any;

@@ -6,8 +6,8 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use minimq_protocol::crc::BodyHash;
-use minimq_protocol::sys_flag::message::TRANSACTION_ROLLBACK;
+use minimq_protocol::message::crc::BodyHash;
+use minimq_protocol::message::sys_flag::message::TRANSACTION_ROLLBACK;
 
 use crate::append::message::AppendMessage;
 use crate::append::{Appended, Author};

@@ -6,12 +6,11 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use minimq_protocol::hash::tags_code;
+use minimq_protocol::message::hash::tags_code;
+use minimq_protocol::message::properties::{Properties, joined_len};
+use minimq_protocol::message::timer::stored_due_ms;
 use minimq_protocol::message::{RecordFields, RecordRef};
 use minimq_protocol::name::TIMER_TOPIC;
-use minimq_protocol::properties::Properties;
-use minimq_protocol::properties::joined_len;
-use minimq_protocol::timer::stored_due_ms;
 use parking_lot::Mutex;
 
 use crate::delay_level::SCHEDULE_TOPIC;

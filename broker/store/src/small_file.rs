@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use minimq_common::internal::lacks_space;
+use minimq_common::atomic_file::lacks_space;
 
 use crate::error::StoreError;
 use crate::io::{Disk, DiskFile};
@@ -55,7 +55,7 @@ pub(crate) fn read_all(file: &Arc<dyn DiskFile>) -> std::io::Result<Vec<u8>> {
 
 /// Replaces a small file. After a crash, either the old or the new content is there. A full disk is no error if the
 /// file has this content already.
-pub(crate) fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), StoreError> {
+pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), StoreError> {
     let temporary = temporary_path(path);
     let folder = path.parent().unwrap_or(Path::new("."));
     let replace = || {

@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use minimq_protocol::internal::member_health::SyncTimes;
+use minimq_protocol::replication::member_health::SyncTimes;
 use parking_lot::Mutex;
 
 /// A sync is expected to take this long per byte, as on a disk that writes 10 MB/s. After that it is overdue.

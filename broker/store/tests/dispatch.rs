@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use minimq_protocol::hash::tags_code;
 use minimq_protocol::message::MessageView;
-use minimq_protocol::sys_flag::message::TRANSACTION_PREPARED;
+use minimq_protocol::message::hash::tags_code;
+use minimq_protocol::message::sys_flag::message::TRANSACTION_PREPARED;
 use minimq_store::consume_queue::ExtUnit;
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
 use minimq_store::{

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 
 use minimq_store::io::{Disk, Operation};
 use minimq_store::{
-    AppendError, Appended, FlushDiskType, FlushOutcome, LogStore, PhysicalOffset, StoreConfig,
+    AppendError, Appended, Author, FlushDiskType, FlushOutcome, LogStore, PhysicalOffset,
+    StoreConfig,
 };
 use minimq_testkit::errno::EIO;
 
@@ -46,7 +47,11 @@ fn one_sync_answers_many_senders_whose_messages_are_durable() {
         .map(|_| {
             let mut outcomes = Vec::new();
             assert!(matches!(
-                log.append(&[message("T", 0, b"m", "")], &mut outcomes),
+                log.append_as(
+                    Author::Producer,
+                    &[message("T", 0, b"m", "")],
+                    &mut outcomes
+                ),
                 Appended::All
             ));
             let end = outcomes.remove(0).unwrap().end();
@@ -212,7 +217,11 @@ fn with_sync_flush_dispatch_stops_at_the_flushed_offset() {
     raw.hold_syncs(true);
     let mut outcomes = Vec::new();
     assert!(matches!(
-        log.append(&[message("T", 0, b"m", "")], &mut outcomes),
+        log.append_as(
+            Author::Producer,
+            &[message("T", 0, b"m", "")],
+            &mut outcomes
+        ),
         Appended::All
     ));
     assert_eq!(log.log().dispatch_limit(), begin);

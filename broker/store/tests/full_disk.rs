@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::message::MessageView;
-use minimq_store::internal::{
-    Patch, ScrubPass, disk_after_kill, disk_without_threads, do_background_work, read_or_zeros,
-    repair,
-};
+use minimq_store::io::simulated::{disk_after_kill, disk_without_threads};
 use minimq_store::io::{Disk, Operation, RealDisk, SimulatedDisk};
+use minimq_store::patch::Patch;
+use minimq_store::repair::check::{read_or_zeros, repair};
+use minimq_store::scrub::ScrubPass;
 use minimq_store::{AppendError, AppendResult, LogRead, Refusal, Store, StoreClock, StoreConfig};
 use minimq_testkit::Mount;
 use minimq_testkit::errno::ENOSPC;
@@ -368,7 +368,7 @@ fn a_store_opens_and_deletes_old_files_without_room_for_the_entries_of_its_queue
     for (number, body) in sent.iter().enumerate() {
         append(&store, message("T", 0, body.as_bytes(), ""));
         if number == 30 {
-            do_background_work(&store, true).unwrap();
+            store.do_background_work(true).unwrap();
         }
     }
     append(&store, message("New", 0, b"first", ""));

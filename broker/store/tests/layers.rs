@@ -54,9 +54,6 @@ const ORDER: &[&str] = &[
     "repair",
     "scrub",
     "verify",
-    // Facades
-    "compat",
-    "internal",
 ];
 
 #[test]

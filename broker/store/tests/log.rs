@@ -5,18 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use minimq_protocol::message::{BLANK_LEN, MIN_RECORD_LEN, MessageView, SEAL_LEN};
-use minimq_protocol::sys_flag::message::{
+use minimq_protocol::message::sys_flag::message::{
     TRANSACTION_COMMIT, TRANSACTION_PREPARED, TRANSACTION_ROLLBACK,
 };
+use minimq_protocol::message::{BLANK_LEN, MIN_RECORD_LEN, MessageView, SEAL_LEN};
 use minimq_store::io::Disk;
 use minimq_store::{
-    AppendError, AppendOutcome, LogRead, LogStore, PhysicalOffset, ReplicaAppended, StoreClock,
-    StoreConfig, StoreError, StoreRole,
+    AppendError, AppendOutcome, Author, LogRead, LogStore, PhysicalOffset, ReplicaAppended,
+    StoreClock, StoreConfig, StoreError, StoreRole,
 };
 
-use crate::support::store::WAIT;
-use crate::support::store::{LONG, simulated};
+use crate::support::store::{LONG, WAIT, simulated};
 use crate::support::{NotedQueues, append_one, message, open, open_with, real, small_config};
 
 /// The bytes of a record of topic T besides its body, properties and seal.
@@ -230,7 +229,7 @@ fn a_batch_is_stored_whole_in_one_file_or_not_at_all() {
         .iter_mut()
         .for_each(|message| message.joins_previous = true);
     let mut outcomes = Vec::new();
-    log.append_blocking(&batch, &mut outcomes);
+    log.append_blocking_as(Author::Producer, &batch, &mut outcomes);
     let results: Vec<_> = outcomes.drain(..).map(Result::unwrap).collect();
     let places: Vec<_> = results
         .iter()
@@ -254,7 +253,7 @@ fn a_batch_is_stored_whole_in_one_file_or_not_at_all() {
         },
         message("T", 0, &body, ""),
     ];
-    log.append_blocking(&bad, &mut outcomes);
+    log.append_blocking_as(Author::Producer, &bad, &mut outcomes);
     assert_eq!(outcomes[0], Err(AppendError::BatchRefused));
     assert_eq!(
         outcomes[1],
@@ -271,7 +270,7 @@ fn a_batch_is_stored_whole_in_one_file_or_not_at_all() {
     batch[1..]
         .iter_mut()
         .for_each(|message| message.joins_previous = true);
-    log.append_blocking(&batch, &mut outcomes);
+    log.append_blocking_as(Author::Producer, &batch, &mut outcomes);
     assert!(outcomes.iter().all(|outcome| matches!(
         outcome,
         Err(AppendError::LargerThanFile { len: 18_552, .. })
@@ -571,7 +570,7 @@ fn many_threads_append_and_each_record_is_whole_and_counted_once() {
                     let batch: Vec<_> = (0..5)
                         .map(|queue_id| message("T", queue_id, &body, ""))
                         .collect();
-                    log.append_blocking(&batch, &mut outcomes);
+                    log.append_blocking_as(Author::Producer, &batch, &mut outcomes);
                 }
                 outcomes.into_iter().map(Result::unwrap).collect::<Vec<_>>()
             })

@@ -4,8 +4,8 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
-use minimq_store::internal::ScrubPass;
-use minimq_store::{Store, StoreConfig};
+use minimq_store::scrub::ScrubPass;
+use minimq_store::{Author, Store, StoreConfig};
 
 use crate::support::store::{WAIT, bodies, dispatched};
 use crate::support::{message, open, real, small_config};
@@ -50,12 +50,13 @@ fn appending_allocates_nothing_after_its_scratch_memory_has_grown() {
     let mut outcomes = Vec::with_capacity(64);
     // Creates the queues and the scratch memory.
     for at_once in [1, 32] {
-        log.append_blocking(&messages[..at_once], &mut outcomes);
+        log.append_blocking_as(Author::Producer, &messages[..at_once], &mut outcomes);
         outcomes.clear();
     }
     let before = ALLOCATIONS.get();
     for round in 0..200 {
-        log.append_blocking(
+        log.append_blocking_as(
+            Author::Producer,
             &messages[..if round % 2 == 0 { 1 } else { 32 }],
             &mut outcomes,
         );

@@ -4,10 +4,9 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
-use minimq_store::internal::{
-    disk_with_file_limit, disk_without_threads, do_background_work, find_damage, read_or_zeros,
-};
+use minimq_store::io::simulated::{disk_with_file_limit, disk_without_threads};
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
+use minimq_store::repair::check::{find_damage, read_or_zeros};
 use minimq_store::verify::{ReaderOptions, StoreReader};
 use minimq_store::{Store, StoreConfig};
 use minimq_testkit::alone;
@@ -169,7 +168,7 @@ fn a_checkpoint_asks_the_file_system_for_errors_after_queue_files_were_closed() 
     disk.put(Path::new("/s/consumequeue/forgotten"), Vec::new());
     disk.fail(Operation::Sync, "forgotten", EIO);
     fill(&store, 2);
-    do_background_work(&store, true).unwrap();
+    store.do_background_work(true).unwrap();
     fill(&store, 3);
-    do_background_work(&store, true).unwrap_err();
+    store.do_background_work(true).unwrap_err();
 }

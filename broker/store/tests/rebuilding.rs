@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use minimq_store::consume_queue::{ExtUnit, QueueEntry};
-use minimq_store::internal::{
-    ScrubPass, disk_after_kill, disk_without_threads, do_background_work,
-};
+use minimq_store::io::simulated::{disk_after_kill, disk_without_threads};
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
+use minimq_store::scrub::ScrubPass;
 use minimq_store::{AppendResult, MessageFilter, Store, StoreConfig};
 use minimq_testkit::errno::EIO;
 
@@ -103,7 +102,7 @@ impl Scene {
 
     /// Flushes everything and applies `harm`. Unless `when` is `Running`, the store is down meanwhile.
     fn after(mut self, when: When, harm: impl FnOnce(&SimulatedDisk)) -> Self {
-        do_background_work(&self.store, true).unwrap();
+        self.store.do_background_work(true).unwrap();
         match when {
             When::Running => {
                 harm(&self.disk);
@@ -123,7 +122,7 @@ impl Scene {
         let counters = self.store.log_store().counters();
         let faults =
             || counters.corrected_entries.load(Relaxed) + counters.index_rebuilds.load(Relaxed);
-        do_background_work(&self.store, true).unwrap();
+        self.store.do_background_work(true).unwrap();
         let (before, mut pass) = (faults(), ScrubPass::begin(&self.store));
         while !pass.is_finished() {
             pass.advance(&self.store, 5_000).unwrap();

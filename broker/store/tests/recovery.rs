@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::message::{MessageView, PHYSICAL_OFFSET_AT, SEAL_LEN};
-use minimq_store::internal::{self, Patch};
+use minimq_store::io::simulated::{disk_after_kill, disk_without_threads};
 use minimq_store::io::{Disk, Operation, RealDisk, SimulatedDisk};
+use minimq_store::patch::{Patch, apply_patches, log_losses};
 use minimq_store::{
     AppendResult, Blocking, FlushDiskType, LogRead, PhysicalOffset, QueueOffset, Store, StoreClock,
     StoreConfig,
@@ -180,13 +181,13 @@ fn with_sync_flush_records_behind_damage_that_looks_torn_are_put_aside_and_repor
         );
         assert!(!store.log_store().epochs().unwrap().intact);
         assert!(
-            internal::log_losses(&store)
+            log_losses(&store)
                 .end
                 .unwrap()
                 .contains(copy.to_str().unwrap())
         );
         std::fs::remove_file(copy).unwrap();
-        assert_eq!(internal::log_losses(&store).end, None);
+        assert_eq!(log_losses(&store).end, None);
     }
 }
 
@@ -711,7 +712,7 @@ fn a_store_opens_with_any_configured_file_sizes_and_its_files_keep_theirs() {
 #[test]
 fn a_mended_hole_gives_back_a_queue_that_began_in_it() {
     let config = small_config("/store");
-    let disk = internal::disk_without_threads();
+    let disk = disk_without_threads();
     let open = |disk: &SimulatedDisk| open_on(&config, &(Arc::new(disk.clone()) as Arc<dyn Disk>));
     let store = open(&disk);
     store::append(&store, message("Old", 0, b"before", PROPERTIES));
@@ -721,7 +722,7 @@ fn a_mended_hole_gives_back_a_queue_that_began_in_it() {
         store::append(&store, message("Old", 0, &[b'x'; 500], PROPERTIES));
     }
     let first_file = Path::new("/store/commitlog/00000000000000000000");
-    let disk = internal::disk_after_kill(&disk);
+    let disk = disk_after_kill(&disk);
     let whole = disk.content(first_file).unwrap();
     let hole = lost.physical_offset.get() as usize;
     let mut damaged = whole.clone();
@@ -737,13 +738,13 @@ fn a_mended_hole_gives_back_a_queue_that_began_in_it() {
 
     let store = open(&disk);
     assert!(bodies(&store, "New", 0).is_empty());
-    internal::do_background_work(&store, true).unwrap();
-    let disk = internal::disk_after_kill(&disk);
+    store.do_background_work(true).unwrap();
+    let disk = disk_after_kill(&disk);
     let patch = Patch {
         at: hole as i64,
         bytes: whole[hole..].to_vec().into(),
     };
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    internal::apply_patches(&config, &shared, &[patch]).unwrap();
+    apply_patches(&config, &shared, &[patch]).unwrap();
     assert_eq!(bodies(&open(&disk), "New", 0), ["in the hole"]);
 }

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::task::{Wake, Waker};
 
+use minimq_protocol::message::sys_flag::message::TRANSACTION_PREPARED;
 use minimq_protocol::message::{BODY_CRC_AT, PHYSICAL_OFFSET_AT};
-use minimq_protocol::sys_flag::message::TRANSACTION_PREPARED;
 use minimq_store::io::{Disk, SimulatedDisk};
 use minimq_store::{
     Appended, PhysicalOffset, ReplicaError, Store, StoreClock, StoreConfig, StoreError, StoreRole,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use minimq_store::internal::{disk_warning, disk_without_threads, do_background_work};
+use minimq_store::io::simulated::disk_without_threads;
 use minimq_store::io::{Disk, Operation, RealDisk, SimulatedDisk};
 use minimq_store::{
     Blocking, GetRequest, GetStatus, NoFilter, QueueOffset, Store, StoreClock, StoreConfig,
@@ -197,13 +197,13 @@ fn store_with_unflushed_entries(config: &StoreConfig, disk: &SimulatedDisk, file
     let store = Store::open_on(config, Arc::new(disk.clone()), clock, |_| {}).unwrap();
     for writes_checkpoint in [true, false] {
         append(&store, message("quiet", 0, b"rare", ""));
-        do_background_work(&store, writes_checkpoint).unwrap();
+        store.do_background_work(writes_checkpoint).unwrap();
     }
     while store.log().file_list().len() < files {
         append(&store, message("t", 0, &[b'x'; 1_000], ""));
     }
     let writes_checkpoint = false;
-    do_background_work(&store, writes_checkpoint).unwrap();
+    store.do_background_work(writes_checkpoint).unwrap();
     store.log_store().flush().unwrap();
     move_to(&time, EXPIRED_AGE_HOURS, DELETE_HOUR);
     store
@@ -396,7 +396,7 @@ fn a_filling_disk_warns_first_and_then_loses_only_the_files_above_the_limit() {
 
     disk.set_capacity(Some(used * 100 / 80));
     assert_eq!(store.cleaner().round().log_files, 0);
-    assert!(disk_warning(&store).unwrap().contains("even unread ones"));
+    assert!(store.disk_warning().unwrap().contains("even unread ones"));
     disk.set_capacity(Some(used * 100 / 86));
     assert_eq!(store.cleaner().round().log_files, 1);
     assert_eq!(store.cleaner().round().log_files, 0);

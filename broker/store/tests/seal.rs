@@ -1,5 +1,6 @@
 //! The checksum over a whole record: what it finds, and what it must leave alone.
 
+use minimq_protocol::message::properties::{MAX_PROPERTIES_LEN, check_user_property};
 use minimq_protocol::message::{
     BLANK_LEN, Damage, FLAG_AT, MIN_RECORD_LEN, MessageView, QUEUE_ID_AT, RecordFields, SEAL_LEN,
     Verdict, VerifyBody, body_at, check,
@@ -7,8 +8,7 @@ use minimq_protocol::message::{
 use minimq_protocol::name::{
     SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_CHECK_MAX_TIME_TOPIC, TRANS_HALF_TOPIC,
 };
-use minimq_protocol::properties::{MAX_PROPERTIES_LEN, check_user_property};
-use minimq_store::internal::intact_len;
+use minimq_store::commit_log::resync::intact_len;
 use minimq_store::{AppendMessage, LogRead, StoreConfig};
 
 use crate::support::store::simulated;

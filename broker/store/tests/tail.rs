@@ -5,8 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use minimq_protocol::message::{MessageView, RecordFields, body_at};
-use minimq_store::internal::{self, log_losses};
+use minimq_store::io::simulated::{disk_after_kill, disk_without_threads};
 use minimq_store::io::{Disk, Operation, SimulatedDisk};
+use minimq_store::patch::log_losses;
 use minimq_store::{AppendResult, FlushDiskType, Store, StoreClock, StoreConfig, StoreError};
 use minimq_testkit::errno::{EIO, ENOSPC};
 
@@ -48,7 +49,7 @@ fn flush(store: &Store) {
 
 /// A running store with the flushed messages a and b, and then c and d. Its queues are not on disk.
 fn written(is_member: bool) -> (SimulatedDisk, Store, [AppendResult; 4]) {
-    let disk = internal::disk_without_threads();
+    let disk = disk_without_threads();
     let store = open(&disk);
     if is_member {
         store
@@ -108,7 +109,7 @@ fn a_write_that_a_kill_has_torn_raises_no_alarm_and_does_not_bar_an_election() {
     for is_member in [false, true] {
         let (disk, _store, [.., d]) = written(is_member);
         for written_len in 0..place(&d).len() {
-            let disk = internal::disk_after_kill(&disk);
+            let disk = disk_after_kill(&disk);
             change(&disk, LOG, |log| log[place(&d)][written_len..].fill(0));
             let store = open(&disk);
             assert_eq!(bodies(&store, "T", 0), ["a", "b", "c"], "{written_len}");
@@ -126,7 +127,7 @@ fn a_flipped_bit_in_any_byte_costs_one_record_and_raises_an_alarm() {
         let mut others = vec!["a", "b", "c", "d"];
         others.remove(number);
         for at in place(record) {
-            let disk = internal::disk_after_kill(&disk);
+            let disk = disk_after_kill(&disk);
             change(&disk, LOG, |log| log[at] ^= 4);
             let store = open(&disk);
             let case = format!("byte {} of record {number}", at - place(record).start);
@@ -167,7 +168,7 @@ fn with_three_files() -> (SimulatedDisk, Store) {
     while store.log().file_list().len() < 3 {
         send(&store, &"x".repeat(2_000));
     }
-    internal::do_background_work(&store, true).unwrap();
+    store.do_background_work(true).unwrap();
     (disk, store)
 }
 
@@ -237,7 +238,7 @@ fn records_that_a_body_imitates_are_not_believed() {
         if is_flushed {
             flush(&store);
         }
-        let disk = internal::disk_after_kill(&disk);
+        let disk = disk_after_kill(&disk);
         change(&disk, LOG, |log| log[place(&carrier)][..40].fill(0xFF));
         let store = open(&disk);
         assert_eq!(bodies(&store, "Imitated", 0), [""; 0]);
@@ -309,7 +310,7 @@ fn a_member_that_has_lost_the_record_of_a_deletion_serves_the_topic_again() {
     for (is_member, expected) in [(true, &["a", "b", "c", "d"][..]), (false, &[])] {
         let (disk, store, _) = written(is_member);
         let deletion = append(&store, message("Journal", 0, b"deletes T", ""));
-        internal::do_background_work(&store, true).unwrap();
+        store.do_background_work(true).unwrap();
         store.delete_topic_below("T", deletion.end()).unwrap();
         store.close().unwrap();
         change(&disk, LOG, |log| log[place(&deletion)].fill(0));

@@ -146,8 +146,12 @@ async fn the_fast_path_takes_a_send_only_if_it_is_signed_and_permitted() {
     let broker = start(ACCOUNTS).await;
     let control = broker.broker.access.as_ref().unwrap();
     let is_taken = |send: Command| {
-        minimq_broker::access::allowed_send(control, [127, 0, 0, 1].into(), &send.to_frame())
-            .is_some()
+        minimq_broker::allowed_send(
+            control,
+            std::net::IpAddr::from([127, 0, 0, 1]).into(),
+            &send.to_frame(),
+        )
+        .is_some()
     };
     let send = |topic| {
         let header = SendMessageRequest {

@@ -134,7 +134,7 @@ async fn call_with_raw_header(addr: &str, header: &str, body: &str) -> Command {
     let mut answer = len.to_be_bytes().to_vec();
     answer.resize(4 + len as usize, 0);
     stream.read_exact(&mut answer[4..]).await.unwrap();
-    minimq_protocol::frame::parse(answer.into()).unwrap()
+    minimq_protocol::wire::frame::parse(answer.into()).unwrap()
 }
 
 /// Names of this process's children, except `tar`, which other tests start.

@@ -10,7 +10,7 @@ use minimq_protocol::body::ArchiveStatus;
 use minimq_protocol::code::request::*;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{POLLING_TIMEOUT, PopMessageResponse, PullMessageResponse};
-use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::message::id::OffsetId;
 use minimq_protocol::{Command, MessageView};
 use minimq_testkit::wait::until_async;
 
@@ -317,7 +317,7 @@ async fn nothing_is_skipped_between_the_deletion_of_a_log_file_and_of_its_queue_
     fill(&scene.broker).await;
     scene.send(50..52).await;
     let store = scene.broker.broker.store.clone();
-    let seam = minimq_store::internal::TieredQueue::of(&store, "T", 0);
+    let seam = store.reader().tiered_queue("T", 0);
     until_async("the upload", async || {
         store.log_store().flush().unwrap();
         seam.archived() == Some(0..52)
@@ -676,7 +676,12 @@ async fn a_sparse_topic_is_read_for_the_archive_with_exact_lengths() {
         figures.split_whitespace().nth(1).unwrap().parse().unwrap()
     };
     let before = read_bytes();
-    let records = minimq_store::internal::sparse_records(&broker.broker.store, &places).unwrap();
+    let records = broker
+        .broker
+        .store
+        .reader()
+        .sparse_records(&places)
+        .unwrap();
     let read = read_bytes() - before;
     let wanted: usize = records
         .into_iter()

@@ -1,8 +1,8 @@
 //! Batches as the Java client of 5.x and the C++ client send them.
 
-use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::BORN_TIMES_FIELD;
+use minimq_protocol::header::BORN_TIMES_FIELD;
+use minimq_protocol::message::batch::BatchRecord;
 use minimq_protocol::{Command, SerializeType};
 use minimq_remoting::{Client, ClientConfig};
 

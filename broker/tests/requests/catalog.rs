@@ -11,21 +11,21 @@ use std::time::Duration;
 
 use minimq_archive::{Simulated, Storage};
 use minimq_common::temporary::TemporaryFolder;
-use minimq_namesrv::internal::LocalCatalogs;
+use minimq_namesrv::LocalCatalogs;
 use minimq_protocol::Command;
 use minimq_protocol::body::{TopicConfig, TopicRouteData};
-use minimq_protocol::code::{request, response};
-use minimq_protocol::header::TROUBLE;
-use minimq_protocol::internal::catalog::content::{Content, Edits};
-use minimq_protocol::internal::catalog::entries::TopicEntry;
-use minimq_protocol::internal::catalog::map::{
-    Entry, Opaque, Read, Reason, Refusal, StatusQuery, Version,
-};
-use minimq_protocol::internal::catalog::sets::{
+use minimq_protocol::catalog::content::{Content, Edits};
+use minimq_protocol::catalog::entries::TopicEntry;
+use minimq_protocol::catalog::map::{Entry, Opaque, Read, Reason, Refusal, StatusQuery, Version};
+use minimq_protocol::catalog::sets::{
     CatalogMembership, Join, MembershipReport, SETS_FIELD, SetSettings, TOMBSTONE_FIELD,
 };
-use minimq_remoting::internal::{CatalogClient, FixedNameServers};
-use minimq_remoting::{Answers, Client, Connection, Server, ServerConfig, ServerHandle, Service};
+use minimq_protocol::code::{request, response};
+use minimq_protocol::header::TROUBLE;
+use minimq_remoting::{
+    Answers, CatalogClient, Client, Connection, FixedNameServers, Server, ServerConfig,
+    ServerHandle, Service,
+};
 use minimq_test_servers::name_server;
 use minimq_testkit::Keys;
 use minimq_testkit::wait::until_async;

@@ -5,8 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use minimq_broker::internal::repair_journal;
-use minimq_broker::{Broker, Environment};
+use minimq_broker::{Broker, Environment, repair_journal};
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::code::response;
 use minimq_store::io::{Operation, SimulatedDisk};
@@ -159,7 +158,7 @@ fn assert_slave_keeps(slave: &Harness, master: &Harness, up_to: i64) {
 
 async fn assert_start_is_refused(folder: &TemporaryFolder, settings: &[&str]) {
     let local = Harness::configure(Environment::default(), folder, settings);
-    let started = Broker::start_in(local.keys.config(), local.environment).await;
+    let started = Broker::start_in(local.keys.config(), local.environment, |_| ()).await;
     let refusal = started.err().unwrap().to_string();
     assert!(refusal.contains(SKIP), "{refusal}");
 }

@@ -4,7 +4,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::name::{JOURNAL_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC};
 use minimq_store::consume_queue::QueueEntry;
-use minimq_store::internal::lost_journal_end;
+use minimq_store::patch::lost_journal_end;
 use minimq_testkit::wait::until_async;
 
 use super::archiving::set_topic;

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use minimq_protocol::code::request;
-use minimq_protocol::internal::verdicts::IGNORES_BODIES;
+use minimq_protocol::filter::verdicts::IGNORES_BODIES;
 use minimq_protocol::{Command, MessageView};
 use minimq_remoting::{Answers, Client, ServerRequests};
 

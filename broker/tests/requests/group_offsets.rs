@@ -6,7 +6,7 @@ use minimq_broker::Environment;
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::body::ResetOffsetBody;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::BY_CONSUMER_FIELD;
+use minimq_protocol::header::BY_CONSUMER_FIELD;
 use minimq_protocol::{Command, Language};
 use minimq_store::io::SimulatedDisk;
 use minimq_test_servers::LocalCluster;

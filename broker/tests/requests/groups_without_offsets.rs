@@ -6,7 +6,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     GetConsumeStatsRequest, QueryConsumerOffsetRequest, ResetOffsetRequest,
 };
-use minimq_protocol::sys_flag::pull;
+use minimq_protocol::message::sys_flag::pull;
 use minimq_testkit::wait::until_async;
 
 use super::journal::{commit, delete_topic, done};

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use minimq_broker::Environment;
 use minimq_common::temporary::TemporaryFolder;
+use minimq_protocol::Command;
 use minimq_protocol::body::{LockBatchBody, LockBatchResponseBody, MessageQueue};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::TRANSACTION_COMMIT;
+use minimq_protocol::message::crc;
 use minimq_protocol::name::{JOURNAL_TOPIC, TRANS_OP_HALF_TOPIC};
 use minimq_protocol::refusal::RefusalKind;
-use minimq_protocol::{Command, crc};
 use minimq_store::io::SimulatedDisk;
 use minimq_testkit::errno::ENOSPC;
 use minimq_testkit::wait::until_async;

@@ -3,7 +3,7 @@
 use minimq_protocol::Command;
 use minimq_protocol::body::MessageModel;
 use minimq_protocol::code::request;
-use minimq_protocol::internal::LOST_MESSAGES;
+use minimq_protocol::header::LOST_MESSAGES;
 
 use super::journal::{commit, done};
 use super::low_watermarks::{lag, purge};

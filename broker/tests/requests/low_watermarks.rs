@@ -326,10 +326,7 @@ async fn the_floor_of_a_deleted_topic_is_forgotten_with_its_log_file() {
     fill(&broker).await;
     time.manual.set_ms(time.start + 4 * DAY);
     clean(&broker, deleted).await;
-    assert_eq!(
-        minimq_store::internal::low_watermark(&broker.broker.store, "T"),
-        0
-    );
+    assert_eq!(broker.broker.store.low_watermark("T"), 0);
     broker.stop().await;
 }
 

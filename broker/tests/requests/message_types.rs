@@ -1,7 +1,7 @@
 //! The attribute `message.type` for classic clients.
 
-use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::message::batch::BatchRecord;
 
 use super::journal::done;
 use super::rocketmq5_admin::topic_with;

@@ -7,7 +7,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     PopMessageRequest, PullMessageRequest, SDK_CLIENT, SDK_PEER, UnregisterClientRequest,
 };
-use minimq_protocol::sys_flag::pull as pull_flag;
+use minimq_protocol::message::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, Language};
 
 use super::support::wire::{Pulled, Wire, ok};

@@ -7,7 +7,7 @@ use minimq_common::clock::Clock;
 use minimq_protocol::Command;
 use minimq_protocol::body::ConsumeStats;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::{FROM_BEGINNING_FIELD, STRICT_END_FIELD};
+use minimq_protocol::header::{FROM_BEGINNING_FIELD, STRICT_END_FIELD};
 use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
 use minimq_test_servers::LocalCluster;
 use minimq_testkit::ports::unused_address;

@@ -7,7 +7,7 @@ use minimq_protocol::header::{
     QueryConsumeQueueRequest, QueryMessageRequest, QueryMessageResponse, SendMessageResponse,
     ViewMessageRequest,
 };
-use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::message::id::OffsetId;
 use minimq_testkit::wait::until_async;
 
 use super::journal::delete_topic;

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::Command;
-use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::body::{QuotaList, QuotaUsage};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     CreateTopicRequest, ElectMasterRequest, FLAG_FOLLOWS, FLAG_RESUMES, FOR_ACCOUNT,
     PopMessageResponse, RETRY_AFTER_MS, TRANSACTION_COMMIT,
 };
+use minimq_protocol::message::batch::BatchRecord;
 use minimq_protocol::refusal::{FORWARDED, RefusalKind};
 use minimq_testkit::wait::until_async;
 use tokio::time::Instant;

@@ -12,9 +12,8 @@ use minimq_protocol::body::{BatchAck, BatchAckRequest, ConsumeProgress, Received
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     ANNOUNCES_TRIALS, BEGIN_TRIAL, MoveQueueOffsetRequest, POLLING_FULL, POLLING_TIMEOUT,
-    PopMessageResponse, ReceiptHandle, STALE,
+    PopMessageResponse, QUEUE_ENDS_FIELD, ReceiptHandle, STALE,
 };
-use minimq_protocol::internal::QUEUE_ENDS_FIELD;
 use minimq_protocol::message::MessageView;
 use minimq_testkit::wait::until_async;
 

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use bytes::Bytes;
+use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::message::MessageView;
-use minimq_protocol::{Command, frame};
+use minimq_protocol::wire::frame;
 use tokio::io::AsyncWriteExt;
 
 use super::support::Harness;

@@ -8,12 +8,13 @@ use std::time::Duration;
 use bytes::BytesMut;
 use minimq_protocol::body::{DataVersion, RegisterBrokerBody, TopicConfig};
 use minimq_protocol::code::{request, response};
-use minimq_protocol::frame::{self, Check, MAX_FRAME_LEN};
 use minimq_protocol::header::{
     QueryDataVersionRequest, RegisterBrokerRequest, RegisterFilterServerRequest, TAKES_PARTS,
     UnRegisterBrokerRequest,
 };
-use minimq_protocol::internal::READ_WRITE;
+use minimq_protocol::perm::READ_WRITE;
+use minimq_protocol::wire::frame;
+use minimq_protocol::wire::frame::{Check, MAX_FRAME_LEN};
 use minimq_protocol::{Command, perm};
 use minimq_remoting::{
     Answers, Connection, Responder, Server, ServerConfig, ServerHandle, Service,
@@ -210,7 +211,7 @@ async fn name_servers_are_notified_of_start_changes_and_stop() {
         TcpStream::connect(header.ha_server_addr).await.unwrap();
         assert_eq!(
             header.body_crc32,
-            minimq_protocol::crc::body_crc(&first.body)
+            minimq_protocol::message::crc::body_crc(&first.body)
         );
         assert_eq!(
             server.permission("TBW102"),

@@ -7,9 +7,9 @@ use std::time::Duration;
 use minimq_protocol::Command;
 use minimq_protocol::body::KvTable;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::{DeleteTopicRequest, RegisterBrokerRequest, RegisterBrokerResponse};
 use minimq_protocol::message::RecordFields;
+use minimq_protocol::message::crc::body_crc;
 use minimq_protocol::name::TRANS_HALF_TOPIC;
 use minimq_remoting::{
     Answers, Connection, Responder, Server, ServerConfig, ServerHandle, Service,

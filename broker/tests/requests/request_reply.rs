@@ -3,7 +3,7 @@
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{ReplyMessageRequest, SendMessageResponse};
-use minimq_protocol::properties::Properties;
+use minimq_protocol::message::properties::Properties;
 use minimq_testkit::wait::until_async;
 
 use super::support::{Harness, TIMEOUT, new_client, send_request, send_request_with};

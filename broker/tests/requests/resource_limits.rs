@@ -1,12 +1,12 @@
 //! No request costs the log or the memory many times its own size, and what clients can fill has a limit.
 
 use minimq_protocol::Command;
-use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::body::{
     HeartbeatData, LockBatchBody, LockBatchResponseBody, MessageQueue, ProducerData,
 };
 use minimq_protocol::code::{request, response};
-use minimq_protocol::sys_flag::pull as pull_flag;
+use minimq_protocol::message::batch::BatchRecord;
+use minimq_protocol::message::sys_flag::pull as pull_flag;
 use minimq_testkit::wait::until_async;
 
 use super::journal::done;

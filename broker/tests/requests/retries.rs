@@ -7,7 +7,7 @@ use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{ConsumerSendMsgBackRequest, LAST_ERROR, TRANSACTION_COMMIT};
 use minimq_protocol::message::MessageView;
-use minimq_protocol::properties::MAX_PROPERTIES_LEN;
+use minimq_protocol::message::properties::MAX_PROPERTIES_LEN;
 use minimq_testkit::wait::until_async;
 
 use super::support::{Harness, pull_request, records, send_request};

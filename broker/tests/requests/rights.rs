@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{Requirement, requirements_of};
+use minimq_common::acl::{Requirement, requirements_of};
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::body::{HeartbeatData, LockBatchBody, MessageQueue, ProducerData};
 use minimq_protocol::code::request::*;
 use minimq_protocol::header::{PullMessageResponse, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK};
 use minimq_protocol::message::body_at;
-use minimq_protocol::properties::MAX_PROPERTIES_LEN;
+use minimq_protocol::message::properties::MAX_PROPERTIES_LEN;
 use minimq_protocol::{Command, name};
 use minimq_remoting::{Client, ClientConfig, Credentials};
 use minimq_testkit::wait::until_async;

@@ -3,7 +3,7 @@
 
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::code::response;
-use minimq_store::internal::{confirmed, log_losses};
+use minimq_store::patch::log_losses;
 use minimq_testkit::wait::until_async;
 
 use super::damaged_messages::until_restarted;
@@ -28,7 +28,7 @@ async fn roll_back_master(master_keys: &[&str], slave_keys: &[&str]) -> Stores {
     master.send("T", &[], "confirmed").await;
     let sent_end = end(&master);
     until_async("the confirmation", async || {
-        confirmed(&slave.broker.store) >= sent_end
+        slave.broker.store.confirmed() >= sent_end
     })
     .await;
     slave.broker.store.log_store().checkpoint().write().unwrap();

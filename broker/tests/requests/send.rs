@@ -2,8 +2,8 @@
 
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::READ_WRITE;
-use minimq_protocol::properties::name as property;
+use minimq_protocol::message::properties::name as property;
+use minimq_protocol::perm::READ_WRITE;
 use minimq_testkit::wait::until_async;
 use tokio::io::AsyncWriteExt;
 

@@ -258,7 +258,7 @@ async fn invalid_expressions_are_refused_everywhere() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expressions_nested_too_deep_or_too_long_are_refused_everywhere_with_the_limit() {
-    use minimq_broker::filter::sql::{MAX_DEPTH, MAX_LENGTH};
+    use minimq_sql::{MAX_DEPTH, MAX_LENGTH};
     let broker = with_message(&[("a", "5")]).await;
     let nested = |levels: usize| format!("{}a = 5{}", "(".repeat(levels), ")".repeat(levels));
     let long = |length: usize| {

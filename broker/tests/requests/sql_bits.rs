@@ -4,11 +4,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use minimq_broker::filter::bloom::{BloomParameters, set_bits};
-use minimq_broker::filter::sql::Selector;
+use minimq_broker::bloom::{BloomParameters, set_bits};
 use minimq_protocol::code::response;
 use minimq_protocol::header::PullMessageResponse;
 use minimq_protocol::message::MessageView;
+use minimq_sql::Selector;
 use minimq_store::{Blocking, DispatchRecord, FilterBits, PhysicalOffset};
 use minimq_testkit::wait::until_async;
 

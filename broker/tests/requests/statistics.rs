@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minimq_broker::Environment;
+use minimq_broker::{Environment, Period};
 use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::Command;
 use minimq_protocol::body::BrokerStatsData;
@@ -10,8 +10,6 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::ViewBrokerStatsDataRequest;
 use minimq_store::io::SimulatedDisk;
 use minimq_testkit::wait::until_async;
-
-use minimq_broker::stats::Period;
 
 use super::support::{Harness, let_pass};
 

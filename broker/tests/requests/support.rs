@@ -14,15 +14,15 @@ use minimq_common::temporary::TemporaryFolder;
 use minimq_protocol::body::{ConsumerData, HeartbeatData, KvTable, ProducerData, SubscriptionData};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::*;
+use minimq_protocol::message::properties::PropertiesBuf;
 use minimq_protocol::message::{MessageView, split_records};
-use minimq_protocol::properties::PropertiesBuf;
-use minimq_protocol::{Command, acl_signature, perm};
+use minimq_protocol::wire::signature;
+use minimq_protocol::{Command, perm};
 use minimq_remoting::{Answers, Client, ClientConfig, ServerRequests};
 use minimq_store::io::SimulatedDisk;
 use minimq_test_servers::LocalBroker;
 use minimq_testkit::wait::until_async;
 use minimq_testkit::{Keys, ports};
-
 use wire::Wire;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -453,7 +453,7 @@ pub(crate) fn pull_request(group: &str, topic: &str, offset: i64, filter: (&str,
         queue_id: 0,
         queue_offset: offset,
         max_msg_nums: 32,
-        sys_flag: minimq_protocol::sys_flag::pull::SUBSCRIPTION,
+        sys_flag: minimq_protocol::message::sys_flag::pull::SUBSCRIPTION,
         commit_offset: 0,
         suspend_timeout_millis: 0,
         subscription: Some(filter.1),
@@ -508,8 +508,8 @@ impl tracing::Subscriber for Warnings {
 }
 
 pub(crate) fn signed(mut command: Command, access_key: &str, secret: &str) -> Command {
-    command.ext.push(acl_signature::ACCESS_KEY, access_key);
-    let signature = acl_signature::sign(secret, command.ext.iter(), &command.body);
-    command.ext.push(acl_signature::SIGNATURE, &signature);
+    command.ext.push(signature::ACCESS_KEY, access_key);
+    let signature = signature::sign(secret, command.ext.iter(), &command.body);
+    command.ext.push(signature::SIGNATURE, &signature);
     command
 }

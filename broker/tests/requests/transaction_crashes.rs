@@ -5,8 +5,8 @@ use minimq_protocol::code::request;
 use minimq_protocol::header::{
     CheckTransactionStateRequest, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK,
 };
+use minimq_protocol::message::properties::name as property;
 use minimq_protocol::name;
-use minimq_protocol::properties::name as property;
 use minimq_testkit::wait::until_async;
 
 use super::support::Harness;

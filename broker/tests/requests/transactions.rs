@@ -1,18 +1,17 @@
 //! Transactions: their ends, checks of undecided ones, restarts.
 
-use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     CheckTransactionStateRequest, EndTransactionRequest, QueryMessageRequest,
     ResumeCheckHalfMessageRequest, SendMessageResponse, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK,
     TRANSACTION_UNKNOWN,
 };
-use minimq_protocol::internal::remains::{Remains, RemainsKind, RemainsQuery};
 use minimq_protocol::message::MessageView;
-use minimq_protocol::message_id::OffsetId;
-use minimq_protocol::name;
-use minimq_protocol::properties::name as property;
-use minimq_protocol::sys_flag::message as message_flag;
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::message::properties::name as property;
+use minimq_protocol::message::sys_flag::message as message_flag;
+use minimq_protocol::report::remains::{Remains, RemainsKind, RemainsQuery};
+use minimq_protocol::{Command, name};
 use minimq_testkit::wait::until_async;
 
 use super::support::Harness;

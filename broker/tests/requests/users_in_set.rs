@@ -584,7 +584,7 @@ async fn only_masters_may_share_a_folder_of_users() {
     let folder = empty();
     let keys = [&KEYS[..], &SLAVE, &[&path]].concat();
     let slave = Harness::configure(Environment::default(), &folder, &keys);
-    let refusal = Broker::start_in(slave.keys.config(), Environment::default())
+    let refusal = Broker::start_in(slave.keys.config(), Environment::default(), |_| ())
         .await
         .err()
         .unwrap();

@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 
 use minimq_protocol::Command;
-use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::body::{LockBatchBody, MessageQueue};
 use minimq_protocol::code::request::{self, *};
 use minimq_protocol::code::response;
 use minimq_protocol::header::SendMessageResponse;
-use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::message::batch::BatchRecord;
+use minimq_protocol::message::id::OffsetId;
 use minimq_testkit::wait::until_async;
 
 use super::absurd_fields::SERVED;

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use minimq_protocol::Command;
 use minimq_protocol::body::{BrokerReplicasInfo, ClusterInfo, HaRuntimeInfo, KvTable};
 use minimq_protocol::code::request;
+use minimq_protocol::gateway::GATEWAY_FIELD;
 use minimq_protocol::header::{
     AddWritePermOfBrokerRequest, AddWritePermOfBrokerResponse, ElectMemberRequest,
     GetMetaDataResponse, RemoveMemberRequest, WipeWritePermOfBrokerRequest,
     WipeWritePermOfBrokerResponse,
 };
-use minimq_protocol::internal::gateway::GATEWAY_FIELD;
 
 use super::Admin;
 use crate::error::Result;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use minimq_protocol::Command;
+use minimq_protocol::catalog::broker_keys::{CLUSTER_FIELD, KeyOrigins, ORIGINS_FIELD};
 use minimq_protocol::code::request;
-use minimq_protocol::internal::catalog::broker_keys::{CLUSTER_FIELD, KeyOrigins, ORIGINS_FIELD};
 
 use super::{Admin, body_of, body_text, properties_text};
 use crate::error::Result;
@@ -47,29 +47,24 @@ impl Admin {
             Command::request(request::UPDATE_NAMESRV_CONFIG).with_body(properties_text(settings));
         self.call(addr, request).await.map(drop)
     }
-}
 
-/// Returns where each of a broker's configuration values comes from, such as its configuration file. `None` if the
-/// broker is too old to report that.
-pub async fn key_origins(admin: &Admin, addr: &str) -> Result<Option<KeyOrigins>> {
-    let request = Command::request(request::GET_BROKER_CONFIG).with_ext(ORIGINS_FIELD, "true");
-    let answer = admin.call(addr, request).await?;
-    let has_origins = answer.ext.contains(ORIGINS_FIELD);
-    has_origins
-        .then(|| body_of(addr, &answer, KeyOrigins::from_json))
-        .transpose()
-}
+    /// Returns where each of a broker's configuration values comes from, such as its configuration file. `None` if the
+    /// broker is too old to report that.
+    pub async fn key_origins(&self, addr: &str) -> Result<Option<KeyOrigins>> {
+        let request = Command::request(request::GET_BROKER_CONFIG).with_ext(ORIGINS_FIELD, "true");
+        let answer = self.call(addr, request).await?;
+        let has_origins = answer.ext.contains(ORIGINS_FIELD);
+        has_origins
+            .then(|| body_of(addr, &answer, KeyOrigins::from_json))
+            .transpose()
+    }
 
-/// Asks the master at `addr` to set a key in the cluster-wide configuration, or to remove the key if `value` is `None`.
-/// A broker of mini-MQ 0.1.5 ignores the header field `CLUSTER_FIELD`, and changes only its local configuration.
-pub async fn set_cluster_key(
-    admin: &Admin,
-    addr: &str,
-    key: &str,
-    value: Option<&str>,
-) -> Result<()> {
-    let request = Command::request(request::UPDATE_BROKER_CONFIG)
-        .with_ext(CLUSTER_FIELD, "true")
-        .with_body(format!("{key}={}\n", value.unwrap_or_default()));
-    admin.call(addr, request).await.map(drop)
+    /// Asks the master at `addr` to set a key in the cluster-wide configuration, or to remove the key if `value` is `None`.
+    /// A broker of mini-MQ 0.1.5 ignores the header field `CLUSTER_FIELD`, and changes only its local configuration.
+    pub async fn set_cluster_key(&self, addr: &str, key: &str, value: Option<&str>) -> Result<()> {
+        let request = Command::request(request::UPDATE_BROKER_CONFIG)
+            .with_ext(CLUSTER_FIELD, "true")
+            .with_body(format!("{key}={}\n", value.unwrap_or_default()));
+        self.call(addr, request).await.map(drop)
+    }
 }

@@ -11,12 +11,12 @@ use minimq_protocol::body::{
     QueryConsumeTimeSpanBody, QueueTimeSpan,
 };
 use minimq_protocol::code::{request, response};
+use minimq_protocol::filter::subscription::TagExpression;
 use minimq_protocol::header::{
     GetConsumeStatsInBroker, GetConsumeStatsRequest, QueryConsumeTimeSpanRequest,
     QueryTopicConsumeByWhoRequest, ViewBrokerStatsDataRequest,
 };
 use minimq_protocol::name::{TIMER_TOPIC, TOOLS_CONSUMER_GROUP};
-use minimq_protocol::subscription::TagExpression;
 
 use super::{Admin, Expression, PullRequest};
 use crate::error::{Error, Result};

@@ -8,11 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use minimq_protocol::Command;
-use minimq_protocol::body::{AttachedFilter, DeployedFilters, FilterAttachment, FilterVersion};
+use minimq_protocol::body::{
+    AttachedFilter, DeployedFilters, FilterAttachment, FilterVersion, MASTER_ID,
+};
 use minimq_protocol::code::{request, response};
+use minimq_protocol::filter::verdicts::STILL_COMPILING;
 use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
-use minimq_protocol::internal::MASTER_ID;
-use minimq_protocol::internal::verdicts::STILL_COMPILING;
 use tokio::time::Instant;
 
 use super::Admin;

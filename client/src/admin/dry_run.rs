@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use minimq_protocol::Command;
-use minimq_protocol::internal::request_traits::Trait;
+use minimq_protocol::code::traits::Trait;
 use parking_lot::Mutex;
 
 use super::Admin;

@@ -43,7 +43,6 @@ impl Admin {
 
     /// Sends a request that reads a broker's data for a backup, with six times the usual timeout. Such requests change
     /// nothing, so they are sent even in a dry run.
-    #[doc(hidden)]
     pub async fn read_for_backup(&self, addr: &str, request: Command) -> Result<Command> {
         self.core.call(addr, request, self.timeout * 6).await
     }

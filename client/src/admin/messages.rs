@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use minimq_protocol::Command;
 use minimq_protocol::body::{
     ConsumeMessageDirectlyResult, MessageQueue, QueryConsumeQueueResponseBody,
 };
@@ -13,11 +12,11 @@ use minimq_protocol::header::{
     PullMessageResponse, QueryConsumeQueueRequest, QueryMessageRequest,
     ResumeCheckHalfMessageRequest, ViewMessageRequest,
 };
-use minimq_protocol::message::{MessageView, split_records};
-use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::message::{MessageView, split_records, sys_flag};
 use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 use minimq_protocol::refusal::RefusalKind;
-use minimq_protocol::{name, sys_flag};
+use minimq_protocol::{Command, name};
 
 use super::Admin;
 use crate::error::answers::header_of;
@@ -168,7 +167,6 @@ impl Admin {
     }
 
     /// Queries one broker for the messages with a key (12). With `is_unique_id`, the key is a unique id.
-    #[doc(hidden)]
     pub async fn query_at(
         &self,
         addr: &str,
@@ -333,8 +331,9 @@ impl Admin {
         };
         if let Expression::Tags(tags) = pull.expression {
             // Brokers only compare hashes of tags, so check the tags themselves.
-            let expression = minimq_protocol::subscription::TagExpression::parse(Some(tags))
-                .map_err(|error| Error::invalid("tag expression", error.to_string()))?;
+            let expression =
+                minimq_protocol::filter::subscription::TagExpression::parse(Some(tags))
+                    .map_err(|error| Error::invalid("tag expression", error.to_string()))?;
             messages.retain(|message| expression.matches(message.tag()));
         }
         Ok(PulledMessages {

@@ -41,16 +41,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_protocol::Command;
-use minimq_protocol::body::BrokerData;
-use minimq_protocol::internal::MASTER_ID;
-
 pub use access::AccessVersion;
 pub use consumption::{MessageTrack, TrackState};
 pub use deployed::{BrokerFilters, ClusterFilters, FilterChange};
 pub use dry_run::PlannedRequest;
 pub use extensions::ElectedMaster;
 pub use messages::{Expression, MessageLookup, PullRequest, PullStatus, PulledMessages};
+use minimq_protocol::Command;
+use minimq_protocol::body::{BrokerData, MASTER_ID};
 pub use offsets::QueueReset;
 pub use traces::{ConsumeTrace, MessageTrace, SendTrace, read_traces};
 
@@ -96,7 +94,6 @@ pub struct Admin {
 impl Admin {
     /// The masters that have applied a change from this client without replicating it, because none of their slaves was
     /// in sync.
-    #[doc(hidden)]
     pub fn masters_without_slave(&self) -> Vec<String> {
         self.core
             .masters_without_slave

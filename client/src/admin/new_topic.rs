@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use minimq_protocol::body::{ClusterInfo, TopicConfig};
+use minimq_protocol::catalog::entries::SetState;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::GetTopicConfigRequest;
-use minimq_protocol::internal::catalog::entries::SetState;
 use minimq_protocol::{Command, name};
 use tokio::time::{Instant, sleep};
 

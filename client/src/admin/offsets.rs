@@ -9,9 +9,8 @@ use minimq_protocol::body::{
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
     CloneGroupOffsetRequest, GetConsumerStatusRequest, GetEarliestMsgStoretimeRequest,
-    GetEarliestMsgStoretimeResponse, QueryCorrectionOffsetRequest, ResetOffsetRequest,
+    GetEarliestMsgStoretimeResponse, QueryCorrectionOffsetRequest, ResetOffsetRequest, SEEK_FIELD,
 };
-use minimq_protocol::internal::SEEK_FIELD;
 use minimq_protocol::{Command, Language};
 
 use super::Admin;
@@ -139,7 +138,6 @@ impl Admin {
 
     /// As [`reset_offsets_at`](Self::reset_offsets_at), for members that use the C++ client, which expects the offsets
     /// in another format.
-    #[doc(hidden)]
     pub async fn reset_cpp_offsets_at(
         &self,
         addr: &str,
@@ -181,7 +179,6 @@ impl Admin {
     }
 
     /// As [`reset_offsets_offline`](Self::reset_offsets_offline), in these queues.
-    #[doc(hidden)]
     pub async fn reset_queues_offline(
         &self,
         queues: &[MessageQueue],
@@ -278,7 +275,6 @@ impl Admin {
     }
 
     /// As [`clone_offsets`](Self::clone_offsets), at one broker.
-    #[doc(hidden)]
     pub async fn clone_offsets_at(
         &self,
         addr: &str,

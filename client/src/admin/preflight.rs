@@ -19,7 +19,6 @@ impl Admin {
     /// Fails if a name server does not allow the client's account to make changes. Brokers and name servers have
     /// separate accounts, so without this check a change could succeed at the brokers and then fail at the name
     /// servers.
-    #[doc(hidden)]
     pub async fn check_name_server_access(&self) -> Result<()> {
         if self.dry_run_log.is_some() {
             return Ok(());
@@ -38,7 +37,6 @@ impl Admin {
 
     /// Asks the broker at `addr` which messages would expire if `changes` were applied to a topic's attributes. In
     /// `changes`, `+key=value` sets an attribute and `-key` removes it.
-    #[doc(hidden)]
     pub async fn preview_attributes(
         &self,
         addr: &str,
@@ -53,7 +51,6 @@ impl Admin {
     }
 
     /// Asks the broker at `addr` which messages would expire if it had these settings.
-    #[doc(hidden)]
     pub async fn preview_settings(
         &self,
         addr: &str,

@@ -2,7 +2,7 @@
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
-use minimq_protocol::internal::remains::{Remains, RemainsQuery};
+use minimq_protocol::report::remains::{Remains, RemainsQuery};
 
 use super::Admin;
 use crate::error::Result;
@@ -10,7 +10,6 @@ use crate::error::Result;
 impl Admin {
     /// Asks the master at `addr` how much data would be lost if its broker set, or the queues selected by `query`, were
     /// removed.
-    #[doc(hidden)]
     pub async fn count_remains(&self, addr: &str, query: &RemainsQuery) -> Result<Remains> {
         let request = Command::request(request::COUNT_REMAINS).with_body(query.to_wire());
         self.fetch_with_long_timeout(addr, request, Remains::from_json)

@@ -1,24 +1,20 @@
 //! Admin requests for clusters with a catalog.
 
-use minimq_protocol::Command;
 use minimq_protocol::body::{ClusterInfo, TopicConfig};
+use minimq_protocol::catalog::entries::TopicEntry;
+use minimq_protocol::catalog::map::announces_catalog;
+use minimq_protocol::catalog::sets::{MembershipReport, SETS_FIELD, SetSettings, TOMBSTONE_FIELD};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     DeleteTopicRequest, GetTopicConfigRequest, TROUBLE, WITH_ABSENT_SETS,
 };
-use minimq_protocol::internal::catalog::entries::TopicEntry;
-use minimq_protocol::internal::catalog::map::announces_catalog;
-use minimq_protocol::internal::catalog::sets::{
-    MembershipReport, SETS_FIELD, SetSettings, TOMBSTONE_FIELD,
-};
-use minimq_protocol::json;
+use minimq_protocol::{Command, json};
 
 use super::Admin;
 use super::topics::topic_request;
 use crate::error::Result;
 use crate::error::answers::{body_of, none_if_refused};
 
-#[doc(hidden)]
 impl Admin {
     /// Returns the [`cluster_info`](Self::cluster_info), and the names of the clusters that have a catalog. The info
     /// also names the sets that have recently lost their last broker.

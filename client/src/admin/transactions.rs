@@ -4,7 +4,7 @@ use minimq_protocol::Command;
 use minimq_protocol::body::{WaitingMessage, WaitingMessageList};
 use minimq_protocol::code::request;
 use minimq_protocol::header::{EndTransactionRequest, GetWaitingMessagesRequest};
-use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::message::id::OffsetId;
 
 use super::Admin;
 use crate::error::{Error, Result};
@@ -13,7 +13,6 @@ use crate::message::transaction_state::TransactionState;
 impl Admin {
     /// Lists up to `max` open transactions of a topic at one master. `group` selects those of a producer group, and
     /// `key` those with a key or id.
-    #[doc(hidden)]
     pub async fn open_transactions_at(
         &self,
         addr: &str,
@@ -38,7 +37,6 @@ impl Admin {
     }
 
     /// Commits or rolls back a transaction that the master at `addr` has listed. Does nothing in a dry run.
-    #[doc(hidden)]
     pub async fn end_transaction(
         &self,
         addr: &str,

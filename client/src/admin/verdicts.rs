@@ -3,10 +3,10 @@
 
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::response;
-use minimq_protocol::internal::on_error::OnError;
-use minimq_protocol::internal::verdicts::{DRY_RUN, FAILURE, KEPT};
+use minimq_protocol::filter::on_error::OnError;
+use minimq_protocol::filter::verdicts::{DRY_RUN, FAILURE, KEPT};
+use minimq_protocol::message::properties::name::RETRY_TOPIC;
 use minimq_protocol::name::RETRY_PREFIX;
-use minimq_protocol::properties::name::RETRY_TOPIC;
 
 use super::Admin;
 use super::consumption::BrokerSetLookup;

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use minimq_protocol::body::{MessageQueue, TopicConfig};
+use minimq_protocol::message::compression::CompressionType;
+use minimq_remoting::ClientTls;
 use minimq_test_servers::{LocalBroker, name_server};
 use minimq_testkit::Keys;
 use minimq_testkit::wait::until_async;
-
-use minimq_protocol::compression::CompressionType;
-use minimq_remoting::ClientTls;
 
 use super::{Client, ClientBuilder};
 use crate::consumer::StartFrom;

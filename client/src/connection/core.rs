@@ -13,8 +13,8 @@ use minimq_protocol::body::{
     ConsumeMessageDirectlyResult, ConsumerData, ConsumerRunningInfo, MessageQueue,
 };
 use minimq_protocol::message::MessageView;
+use minimq_protocol::message::unique_key::UniqueKeyGenerator;
 use minimq_protocol::refusal::RefusalKind;
-use minimq_protocol::unique_key::UniqueKeyGenerator;
 use minimq_remoting::Client as Remoting;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;

@@ -10,10 +10,9 @@ use futures_util::stream::FuturesUnordered;
 use minimq_protocol::Command;
 use minimq_protocol::body::ClusterInfo;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::fingerprint::{FINGERPRINT_FIELD, fingerprints_in};
-use minimq_protocol::internal::gateway::SERVER_FIELD;
-use minimq_remoting::internal::{Attempt, NewConnection, OpenResult, Opener};
-use minimq_remoting::{CallError, Client as Remoting};
+use minimq_protocol::gateway::SERVER_FIELD;
+use minimq_protocol::header::fingerprint::{FINGERPRINT_FIELD, fingerprints_in};
+use minimq_remoting::{Attempt, CallError, Client as Remoting, NewConnection, OpenResult, Opener};
 
 use crate::routes::name_servers::{NameServers, with_lookup_fields};
 

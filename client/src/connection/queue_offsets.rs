@@ -5,11 +5,10 @@ use std::time::Duration;
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
-    GetMaxOffsetRequest, GetMaxOffsetResponse, GetMinOffsetRequest, GetMinOffsetResponse,
-    QueryConsumerOffsetRequest, QueryConsumerOffsetResponse, SearchOffsetRequest,
-    SearchOffsetResponse, UpdateConsumerOffsetRequest,
+    FROM_BEGINNING_FIELD, GetMaxOffsetRequest, GetMaxOffsetResponse, GetMinOffsetRequest,
+    GetMinOffsetResponse, QueryConsumerOffsetRequest, QueryConsumerOffsetResponse,
+    STRICT_END_FIELD, SearchOffsetRequest, SearchOffsetResponse, UpdateConsumerOffsetRequest,
 };
-use minimq_protocol::internal::{FROM_BEGINNING_FIELD, STRICT_END_FIELD};
 use minimq_protocol::{Command, Header, NoHeader};
 
 use crate::connection::core::Core;

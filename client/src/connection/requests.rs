@@ -6,17 +6,15 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use minimq_protocol::Command;
 use minimq_protocol::body::{GetConsumerStatusBody, ResetOffsetBody};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     ConsumeMessageDirectlyResultRequest, GetConsumerRunningInfoRequest, GetConsumerStatusRequest,
-    NotifyConsumerIdsChangedRequest, ReplyMessageRequest, ResetOffsetRequest,
+    NotifyConsumerIdsChangedRequest, ReplyMessageRequest, ResetOffsetRequest, SEEK_TIME_FIELD,
 };
-use minimq_protocol::internal::SEEK_TIME_FIELD;
-use minimq_protocol::message::{MessageView, RecordFields};
-use minimq_protocol::properties::{Properties, PropertiesBuf, name};
-use minimq_protocol::{Command, crc};
-use minimq_remoting::internal::address_of;
+use minimq_protocol::message::properties::{Properties, PropertiesBuf, name};
+use minimq_protocol::message::{MessageView, RecordFields, crc};
 use minimq_remoting::{Answers, CloseReason, Connection, ServerRequests};
 
 use crate::connection::core::Core;
@@ -90,7 +88,7 @@ fn handle(core: &Arc<Core>, command: &Command, answers: &mut Answers<'_>) -> Res
         request::CHECK_TRANSACTION_STATE => {
             // The broker's address is unknown if the connection has ended. The broker then repeats the check on the
             // next connection.
-            if let Some(broker) = address_of(&core.remoting, answers.connection()) {
+            if let Some(broker) = core.remoting.address_of(answers.connection()) {
                 check_transaction(core, command, &broker);
             }
         }

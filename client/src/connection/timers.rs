@@ -6,7 +6,7 @@ use std::time::Duration;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{RecallMessageRequest, RecallMessageResponse};
-use minimq_protocol::timer::{NoHandle, RecallHandle};
+use minimq_protocol::message::timer::{NoHandle, RecallHandle};
 use tokio::time::{Instant, timeout_at};
 
 use crate::connection::core::Core;

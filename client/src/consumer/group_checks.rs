@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
-use minimq_protocol::header::GetConsumerListByGroupRequest;
-use minimq_protocol::internal::{COMPARE_FIELD, MISMATCH_FIELD, Mismatch};
+use minimq_protocol::header::{
+    COMPARE_FIELD, GetConsumerListByGroupRequest, MISMATCH_FIELD, Mismatch,
+};
 use tokio::time::sleep;
 
 use super::membership::Membership;

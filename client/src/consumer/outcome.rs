@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use minimq_protocol::delay_level::DelayLevels;
+use minimq_protocol::message::delay_level::DelayLevels;
 
 /// The delay before a message comes again, if no broker decides that. It doubles from 1 s to 1 min.
 pub(super) fn backoff(failures: i32) -> Duration {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use minimq_protocol::body::MessageQueue;
-use minimq_protocol::compression::{CompressionError, CompressionType};
-use minimq_protocol::message::MessageView;
-use minimq_protocol::properties::{Properties, name};
-use minimq_protocol::{name as names, sys_flag};
+use minimq_protocol::message::compression::{CompressionError, CompressionType};
+use minimq_protocol::message::properties::{Properties, name};
+use minimq_protocol::message::{MessageView, sys_flag};
+use minimq_protocol::name as names;
 
 use crate::message::handler_failure::HandlerFailure;
 use crate::message::job::Job;
@@ -225,7 +225,7 @@ impl Delivery {
     /// The [priority](crate::Message::priority), if it has one.
     pub fn priority(&self) -> Option<i32> {
         self.property(name::PRIORITY)
-            .and_then(minimq_protocol::properties::priority_of)
+            .and_then(minimq_protocol::message::properties::priority_of)
     }
 
     /// The number of failed deliveries.

@@ -5,11 +5,11 @@ use std::sync::{Arc, LazyLock};
 
 use jiff::tz::TimeZone;
 use minimq_protocol::body::MessageQueue;
-use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::with_error;
+use minimq_protocol::message::crc::body_crc;
+use minimq_protocol::message::properties::{PropertiesBuf, name};
+use minimq_protocol::message::unique_key::UniqueKeyGenerator;
 use minimq_protocol::message::{MessageView, RecordFields};
-use minimq_protocol::properties::{PropertiesBuf, name};
-use minimq_protocol::unique_key::UniqueKeyGenerator;
 
 use crate::error::{Error, Result};
 use crate::message::Message;

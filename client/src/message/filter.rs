@@ -8,9 +8,9 @@ use bytes::Bytes;
 use minimq_protocol::Command;
 use minimq_protocol::body::SubscriptionData;
 use minimq_protocol::code::request;
-use minimq_protocol::crc::body_crc;
+use minimq_protocol::filter::subscription::TagExpression;
 use minimq_protocol::header::RegisterMessageFilterClassRequest;
-use minimq_protocol::subscription::TagExpression;
+use minimq_protocol::message::crc::body_crc;
 
 use crate::error::{Error, Result};
 use crate::system::clock::now_ms;

@@ -14,12 +14,12 @@ use std::borrow::Cow;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use minimq_protocol::internal::dedup::DEDUP_ID;
-use minimq_protocol::name as names;
-use minimq_protocol::properties::{
+use minimq_protocol::message::dedup::DEDUP_ID;
+use minimq_protocol::message::properties::{
     MAX_PROPERTIES_LEN, PropertiesBuf, check_user_property, name, priority_of,
 };
-use minimq_protocol::timer::WISHES;
+use minimq_protocol::message::timer::WISHES;
+use minimq_protocol::name as names;
 
 use crate::error::{Error, Result};
 use crate::system::clock::ms_text;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use minimq_protocol::body::MessageQueue;
-use minimq_protocol::properties::PropertiesBuf;
+use minimq_protocol::message::properties::PropertiesBuf;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Outgoing {

@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use minimq_protocol::body::MessageQueue;
-use minimq_protocol::properties::{Properties, name as property};
-use minimq_protocol::timer::Wish as RequestedDeliveryTime;
+use minimq_protocol::message::properties::{Properties, name as property};
+use minimq_protocol::message::timer::Wish as RequestedDeliveryTime;
 
 use crate::error::{Error, Result};
 use crate::message::Message;

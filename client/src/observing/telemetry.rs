@@ -2,7 +2,7 @@
 //! `traceparent` and `tracestate` of [W3C Trace Context](https://www.w3.org/TR/trace-context/). The application must
 //! install the `tracing-opentelemetry` layer.
 
-use minimq_protocol::properties::name;
+use minimq_protocol::message::properties::name;
 use opentelemetry::Context;
 use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId};
 use tracing::Span;

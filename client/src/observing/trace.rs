@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use minimq_protocol::message::properties::{Properties, name as property};
 use minimq_protocol::name;
-use minimq_protocol::properties::{Properties, name as property};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::Error;

@@ -4,7 +4,8 @@ use minimq_protocol::Command;
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::response;
 use minimq_protocol::header::SendMessageResponse;
-use minimq_protocol::internal::dedup::{self, PLACEMENTS};
+use minimq_protocol::message::dedup;
+use minimq_protocol::message::dedup::PLACEMENTS;
 
 use crate::error::answers::header_of;
 use crate::error::unconfirmed::UnconfirmedReason;

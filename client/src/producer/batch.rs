@@ -1,11 +1,11 @@
 //! Encodes several messages as one batch, and splits lists of messages that exceed a size limit.
 
 use bytes::{Bytes, BytesMut};
-use minimq_protocol::batch::{BATCH_RECORD_OVERHEAD, BatchRecord};
 use minimq_protocol::code::request;
-use minimq_protocol::message_id::MAX_ID_LEN;
+use minimq_protocol::message::batch::{BATCH_RECORD_OVERHEAD, BatchRecord};
+use minimq_protocol::message::id::MAX_ID_LEN;
+use minimq_protocol::message::properties::{PropertiesBuf, name as property};
 use minimq_protocol::name;
-use minimq_protocol::properties::{PropertiesBuf, name as property};
 
 use super::shared::ProducerState;
 use crate::error::{Error, Result};

@@ -1,11 +1,11 @@
 //! Builder of a [`Producer`].
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use dashmap::{DashMap, DashSet};
-use minimq_protocol::compression::{CompressionType, DEFAULT_LEVEL, DEFAULT_THRESHOLD};
+use minimq_protocol::message::compression::{CompressionType, DEFAULT_LEVEL, DEFAULT_THRESHOLD};
 use minimq_protocol::name;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -21,8 +21,7 @@ use super::queue_choice::QueueSelector;
 use super::settings::Settings;
 use super::shared::ProducerState;
 use super::trace_sender;
-use crate::connection::core::Core;
-use crate::connection::core::TRACE_GROUP_PREFIX;
+use crate::connection::core::{Core, TRACE_GROUP_PREFIX};
 use crate::error::{Error, Result};
 use crate::message::delivery::Delivery;
 use crate::message::transaction_state::{TransactionChecker, TransactionState};
@@ -31,7 +30,6 @@ use crate::observing::stats::SendCounters;
 use crate::observing::trace::{TraceKind, Tracer};
 use crate::settings::time_limits;
 use crate::system::shutdown::Shutdown;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Maximum number of concurrent transaction checks. Further checks are ignored, and the broker repeats them.
 const MAX_TRANSACTION_CHECKS: usize = 2000;

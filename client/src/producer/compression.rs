@@ -1,8 +1,8 @@
 //! Compresses the body of a message, unless that would not pay.
 
 use bytes::Bytes;
-use minimq_protocol::compression::CompressionType;
-use minimq_protocol::sys_flag;
+use minimq_protocol::message::compression::CompressionType;
+use minimq_protocol::message::sys_flag;
 
 use super::shared::ProducerState;
 use crate::message::outgoing::Outgoing;

@@ -1,10 +1,10 @@
 //! Sends messages that keep their ids and born times, as an import needs. Those for one queue go in large batches.
 
 use bytes::BytesMut;
-use minimq_protocol::batch::{BATCH_RECORD_OVERHEAD, BatchRecord};
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::response;
-use minimq_protocol::properties::{PropertiesBuf, name as property};
+use minimq_protocol::message::batch::{BATCH_RECORD_OVERHEAD, BatchRecord};
+use minimq_protocol::message::properties::{PropertiesBuf, name as property};
 
 use super::open_batches::BatchResult;
 use super::shared::ProducerState;

@@ -9,7 +9,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::dedup::{WINDOW_FIELD, home_set};
+use minimq_protocol::message::dedup::{WINDOW_FIELD, home_set};
 use minimq_protocol::{Command, perm};
 use tokio::time::{Instant, timeout, timeout_at};
 

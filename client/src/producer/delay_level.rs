@@ -5,7 +5,7 @@
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
-use minimq_protocol::delay_level::DelayLevels;
+use minimq_protocol::message::delay_level::DelayLevels;
 
 use super::shared::ProducerState;
 use crate::error::{Error, Result};

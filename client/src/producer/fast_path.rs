@@ -10,12 +10,11 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
 use futures_util::future::BoxFuture;
-use minimq_protocol::Command;
+use minimq_protocol::body::MASTER_ID;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{SendMessageFilled, SendMessageRequest, SendMessageTemplate};
-use minimq_protocol::internal::MASTER_ID;
-use minimq_protocol::name;
-use minimq_protocol::properties::PropertiesBuf;
+use minimq_protocol::message::properties::PropertiesBuf;
+use minimq_protocol::{Command, name};
 use minimq_remoting::{CallError, PendingCall};
 use tokio::sync::{SemaphorePermit, TryAcquireError};
 use tokio::time::Instant;

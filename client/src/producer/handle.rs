@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use minimq_protocol::Command;
 use minimq_protocol::body::MessageQueue;
-use minimq_protocol::properties::name::SHARDING_KEY;
+use minimq_protocol::message::properties::name::SHARDING_KEY;
 
 use super::batcher::BatchedSend;
 use super::copies::{self, MessageCopy};
@@ -119,7 +119,6 @@ impl Producer {
 
     /// Sends the first of `copies`, and in the same batch as many of the next ones as `queue` takes. Returns a result
     /// for each of these, so the caller goes on with the rest.
-    #[doc(hidden)]
     pub async fn send_copies(
         &self,
         queue: Option<&MessageQueue>,
@@ -133,7 +132,6 @@ impl Producer {
     }
 
     /// Whether the brokers say that no quota limits the rate of this client's sends to the topic.
-    #[doc(hidden)]
     pub async fn takes_bursts(&self, topic: &str) -> bool {
         let shared = self.shared();
         shared.takes_bursts(&shared.core.add_namespace(topic)).await
@@ -151,7 +149,6 @@ impl Producer {
     }
 
     /// The queue of the message's message group. `None` if it has no group.
-    #[doc(hidden)]
     pub async fn queue_of_message_group(&self, message: &Message) -> Result<Option<MessageQueue>> {
         let Some(group) = message.message_group() else {
             return Ok(None);

@@ -6,9 +6,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use minimq_protocol::Command;
-use minimq_protocol::body::MessageQueue;
+use minimq_protocol::body::{MASTER_ID, MessageQueue};
 use minimq_protocol::code::request;
-use minimq_protocol::internal::MASTER_ID;
 use minimq_remoting::CallError;
 
 use super::caches::HungBrokers;

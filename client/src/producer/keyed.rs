@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use minimq_protocol::body::{ClusterInfo, MessageQueue};
+use minimq_protocol::body::{ClusterInfo, MASTER_ID, MessageQueue};
+use minimq_protocol::catalog::map::announces_inactive_set;
 use minimq_protocol::code::request;
-use minimq_protocol::hash::java_string_hash;
 use minimq_protocol::header::DescribeForSdkRequest;
-use minimq_protocol::internal::catalog::map::announces_inactive_set;
-use minimq_protocol::internal::{MASTER_ID, message_group};
+use minimq_protocol::message::group;
+use minimq_protocol::message::hash::java_string_hash;
 use minimq_protocol::{Command, perm};
 
 use super::caches::KeyedQueues;
@@ -62,8 +62,7 @@ impl KeyedQueues {
         match key {
             OrderKey::MessageGroup(group) => {
                 let count = i32::try_from(self.queues.len()).ok()?;
-                self.queues
-                    .get(message_group::queue_index(group, count) as usize)
+                self.queues.get(group::queue_index(group, count) as usize)
             }
             OrderKey::Classic(key) => {
                 // As in Java, an order configuration in the route decides alone.

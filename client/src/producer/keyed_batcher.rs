@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dashmap::DashMap;
 use minimq_protocol::body::MessageQueue;
-use minimq_protocol::message_id::MAX_ID_LEN;
+use minimq_protocol::message::id::MAX_ID_LEN;
 use minimq_protocol::name;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};

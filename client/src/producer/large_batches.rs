@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use minimq_protocol::Command;
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::request;
-use minimq_protocol::internal::LARGE_BATCH_FIELD;
+use minimq_protocol::header::LARGE_BATCH_FIELD;
 use tokio::time::{Instant, timeout};
 
 use super::caches::LargeBatchLimit;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use minimq_protocol::message::properties::name as property;
 use minimq_protocol::name::reply_topic;
-use minimq_protocol::properties::name as property;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

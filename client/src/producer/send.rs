@@ -17,12 +17,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_protocol::body::MessageQueue;
+use minimq_protocol::body::{MASTER_ID, MessageQueue};
 use minimq_protocol::code::request;
-use minimq_protocol::header::{SendMessageRequest, SendMessageRequestV2};
-use minimq_protocol::internal::{BORN_TIMES_FIELD, MASTER_ID};
-use minimq_protocol::properties::name as property;
-use minimq_protocol::{Command, ExtFields, name, sys_flag};
+use minimq_protocol::header::{BORN_TIMES_FIELD, SendMessageRequest, SendMessageRequestV2};
+use minimq_protocol::message::properties::name as property;
+use minimq_protocol::message::sys_flag;
+use minimq_protocol::{Command, ExtFields, name};
 use minimq_remoting::CallError;
 use tokio::sync::{AcquireError, SemaphorePermit};
 use tokio::time::Instant;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use minimq_protocol::compression::CompressionType;
+use minimq_protocol::message::compression::CompressionType;
 
 use super::batching::Batching;
 

@@ -10,8 +10,8 @@ use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{CheckTransactionStateRequest, EndTransactionRequest};
 use minimq_protocol::message::MessageView;
-use minimq_protocol::message_id::OffsetId;
-use minimq_protocol::properties::{PropertiesBuf, name as property};
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::message::properties::{PropertiesBuf, name as property};
 use minimq_protocol::refusal::RefusalKind;
 use tokio::time::{Instant, sleep, timeout_at};
 

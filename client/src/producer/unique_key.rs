@@ -1,6 +1,6 @@
 //! The id that a producer gives a message.
 
-use minimq_protocol::message_id::MAX_ID_LEN;
+use minimq_protocol::message::id::MAX_ID_LEN;
 
 use crate::connection::core::Core;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use dashmap::DashMap;
 use minimq_protocol::Command;
-use minimq_protocol::internal::fingerprint::fingerprints_in;
+use minimq_protocol::header::fingerprint::fingerprints_in;
 
 /// The expected fingerprints. RocketMQ, and mini-MQ before 0.1.6, have none, so their addresses are not checked.
 #[derive(Debug, Default)]

@@ -8,9 +8,9 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use minimq_protocol::Command;
 use minimq_protocol::code::response;
-use minimq_protocol::internal::address_list;
-use minimq_protocol::internal::fingerprint::FINGERPRINTS_FIELD;
-use minimq_protocol::internal::gateway::{GATEWAY_FIELD, KNOWS_GATEWAYS_FIELD};
+use minimq_protocol::gateway::{GATEWAY_FIELD, KNOWS_GATEWAYS_FIELD};
+use minimq_protocol::header::fingerprint::FINGERPRINTS_FIELD;
+use minimq_protocol::text::address_list;
 use minimq_remoting::{CallError, Client as Remoting, SendError};
 use parking_lot::RwLock;
 

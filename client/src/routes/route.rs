@@ -5,8 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use minimq_protocol::body::{MessageQueue, TopicRouteData};
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::{MASTER_ID, MessageQueue, TopicRouteData};
 use minimq_protocol::perm;
 
 use crate::system::random;
@@ -173,10 +172,10 @@ pub(crate) fn push_queues(queues: &mut Vec<MessageQueue>, topic: &str, broker: &
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use minimq_protocol::body::{BrokerData, QueueData};
+    use minimq_protocol::perm::READ_WRITE;
 
-    use minimq_protocol::internal::READ_WRITE;
+    use super::*;
 
     fn queues(broker: &str, perm: i32, read: i32, write: i32) -> QueueData {
         QueueData {

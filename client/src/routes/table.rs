@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dashmap::DashMap;
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::MASTER_ID;
 use parking_lot::RwLock;
 use tokio::time::Instant;
 
@@ -181,8 +181,9 @@ impl RouteTable {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use minimq_protocol::body::{BrokerData, TopicRouteData};
+
+    use super::*;
 
     /// A route with these broker sets, each with one member of the given broker id. 0 is the master.
     fn route(brokers: &[(&str, i64)]) -> Arc<Route> {

@@ -1,6 +1,6 @@
 //! The Cargo features of this build, and the errors for those that it lacks.
 
-use minimq_protocol::compression::{CompressionError, CompressionType};
+use minimq_protocol::message::compression::{CompressionError, CompressionType};
 
 use crate::error::{Error, Result};
 

@@ -17,8 +17,8 @@ use minimq_protocol::header::{
     QueryConsumerOffsetResponse, SendMessageResponse,
 };
 use minimq_protocol::json::Flavour;
-use minimq_protocol::message::RecordFields;
-use minimq_protocol::{Command, crc, perm};
+use minimq_protocol::message::{RecordFields, crc};
+use minimq_protocol::{Command, perm};
 use minimq_remoting::{
     Answers, Connection, Responder, Server, ServerConfig, ServerHandle, ServerTls, Service,
 };

@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use minimq_protocol::Command;
-use minimq_protocol::acl_signature::ACCESS_KEY;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::gateway::Source;
+use minimq_protocol::gateway::Source;
+use minimq_protocol::wire::signature::ACCESS_KEY;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -9,14 +9,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minimq_protocol::acl_signature::SigningKey;
 use minimq_protocol::body::AclInfo;
-use minimq_protocol::internal::catalog::accounts::{UserDeletions, UserEntry};
-use minimq_protocol::internal::catalog::content::{Content, Edits};
-use minimq_protocol::internal::catalog::map::{
-    Entry, MAX_COMMAND_BYTES, Opaque, Version, entry_bytes,
-};
-use minimq_protocol::internal::catalog::setting::{Kind, Setting};
+use minimq_protocol::catalog::accounts::{UserDeletions, UserEntry};
+use minimq_protocol::catalog::content::{Content, Edits};
+use minimq_protocol::catalog::map::{Entry, MAX_COMMAND_BYTES, Opaque, Version, entry_bytes};
+use minimq_protocol::catalog::setting::{Kind, Setting};
+use minimq_protocol::wire::signature::SigningKey;
 
 use super::file::Secret;
 use super::users::{User, UserError, Users};

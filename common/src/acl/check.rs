@@ -17,10 +17,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use minimq_protocol::Command;
-use minimq_protocol::acl_signature::{ACCESS_KEY, Proof, SIGNATURE};
 use minimq_protocol::code::response;
+use minimq_protocol::gateway::Source;
 use minimq_protocol::header::SdkCaller;
-use minimq_protocol::internal::gateway::Source;
+use minimq_protocol::wire::signature::{ACCESS_KEY, Proof, SIGNATURE};
 
 use super::entry::{Decision, Entry, ResourceKind, ResourcePattern};
 use super::level::AccessLevel;
@@ -307,7 +307,6 @@ impl AccessControl {
     }
 
     /// Identifies the sender of a request, without refusing an unknown account or a wrong signature.
-    #[doc(hidden)]
     #[must_use]
     pub fn sender_of(&self, command: &Command, peer: IpAddr) -> Caller {
         self.sender_via(command, peer.into())

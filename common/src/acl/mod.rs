@@ -13,7 +13,7 @@
 //! * Changing accounts needs an admin account, and takes effect at once.
 //! * In an IPv6 white-list entry, `::` is expanded before an address range is interpreted.
 //!
-//! Signatures themselves are computed in `minimq_protocol::acl_signature`.
+//! Signatures themselves are computed in `minimq_protocol::wire::signature`.
 
 mod address;
 mod audit;
@@ -24,7 +24,6 @@ mod explain;
 mod file;
 mod files;
 mod initial_users;
-pub mod internal;
 mod level;
 mod needs;
 mod network;
@@ -48,25 +47,39 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use address::{AddressError, AddressList};
 use arc_swap::ArcSwap;
-use minimq_protocol::acl_signature::Proof;
+use audit::RefusalLog;
+pub use audit::{AuditedChange, audit_change_via};
+pub use catalog::CatalogUsers;
+pub use check::{Caller, Denied, ViaGateway};
+pub use file::{AccountUpdate, DataVersion, Secret};
+use files::AccountFiles;
+pub use files::{AclFileError, FileVersion, Poll};
+pub use initial_users::{ConfiguredUsers, create_initial_users};
+pub use level::{AccessLevel, is_retry_or_dlq_topic};
 use minimq_protocol::code::response;
+use minimq_protocol::wire::signature::Proof;
+pub use needs::{
+    BROKER_ADMIN_CODES, Need, Needs, REQUIRED_RIGHTS, Requirement, RequirementRow, Resource,
+    is_declared, needs_of, requirements_of, rights_in_fields,
+};
+pub use network::Network;
 use parking_lot::Mutex;
+pub use permission::Permission;
+pub use right::{Actions, PlainRequirement, Right, Target};
+pub use rights::Rights;
+use rules::Rules;
+pub use servers::SERVER_ACCOUNTS_FILE;
+pub use settings::{Exemptions, UserSettings};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-
-pub use address::{AddressError, AddressList};
-pub use file::{AccountUpdate, DataVersion, Secret};
-pub use files::{AclFileError, FileVersion, Poll};
-pub use needs::{BROKER_ADMIN_CODES, Need, Needs, Resource, is_declared, needs_of};
-pub use permission::Permission;
-
-use audit::RefusalLog;
-use files::AccountFiles;
-use rules::Rules;
-use settings::UserSettings;
 use user_file::UserFile;
-use users::{UserError, Users};
+pub use user_file::{
+    USERS_FILE, declare_only_writer, reload_changed_users, replace_users,
+    unsaved_revocation_warning,
+};
+pub use users::{USER_REMARK, UserError, Users};
 
 use crate::clock::Clock;
 
@@ -268,7 +281,6 @@ impl AccessControl {
     }
 
     /// Replaces the users that a name server knows from its catalogs.
-    #[doc(hidden)]
     pub fn set_catalog_users(&self, users: Users) {
         let mut sources = self.sources.lock();
         if sources.catalog_users != users {
@@ -458,7 +470,6 @@ impl AccessControl {
     }
 
     /// Whether a plain account or a user has this name.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_account(&self, name: &str) -> bool {
         self.rules.load().accounts.contains_key(name)

@@ -6,8 +6,8 @@
 //! have.
 
 use minimq_protocol::code::request;
+use minimq_protocol::code::traits::Trait;
 use minimq_protocol::header::FOR_GROUP;
-use minimq_protocol::internal::request_traits::Trait;
 use smallvec::SmallVec;
 
 use super::level::AccessLevel;

@@ -9,7 +9,7 @@ use minimq_protocol::body::{
 };
 use minimq_protocol::code::request;
 use minimq_protocol::header::SDK_PEER;
-use minimq_protocol::properties::{MAX_PROPERTIES_LEN, name as property};
+use minimq_protocol::message::properties::{MAX_PROPERTIES_LEN, name as property};
 use minimq_protocol::{Command, MessageView, name};
 
 use super::AccessControl;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 
-use minimq_protocol::acl_signature::{Proof, SigningKey};
+use minimq_protocol::wire::signature::{Proof, SigningKey};
 
 use super::address::AddressList;
 use super::file::{RawAccount, RawAclFile, Secret};

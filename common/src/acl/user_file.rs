@@ -20,10 +20,10 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use minimq_protocol::acl_signature::SigningKey;
 use minimq_protocol::body::{AclInfo, UserInfo};
-use minimq_protocol::internal::catalog::map::Version;
+use minimq_protocol::catalog::map::Version;
 use minimq_protocol::json::{self, BodyError, Flavour, FromValue, Limits, ToJson, Value, Writer};
+use minimq_protocol::wire::signature::SigningKey;
 
 use super::file::Secret;
 use super::files::{AclFileError, FileStamp, Poll};

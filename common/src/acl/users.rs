@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use minimq_protocol::body::{AclInfo, PolicyInfo, UserInfo};
+use minimq_protocol::catalog::map::Version;
 use minimq_protocol::code::response;
-use minimq_protocol::internal::catalog::map::Version;
 
 use super::entry::{Decision, Entry, ResourcePattern, keyword_of, parse_keyword};
 use super::file::Secret;

@@ -129,7 +129,6 @@ impl<T: Section> Config<T> {
     ///
     /// # Errors
     /// As [`Config::load`]. If the hook rejects a value, the error says where the value was set.
-    #[doc(hidden)]
     pub fn load_with(
         sources: &Sources,
         finish: Finish<T>,
@@ -199,7 +198,6 @@ impl<T: Section> Config<T> {
 
     /// A configuration with these values, neither validated nor saved. For tests and embedded servers.
     #[must_use]
-    #[doc(hidden)]
     pub fn from_values(values: T) -> Self {
         let clock = Clock::system();
         let version = Version {
@@ -230,14 +228,12 @@ impl<T: Section> Config<T> {
 
     /// The current values. Takes no lock and changes no reference count, so threads do not slow each other down.
     #[must_use]
-    #[doc(hidden)]
     pub fn get(&self) -> Snapshot<T> {
         self.values.load()
     }
 
     /// The current values, in a form that may be held for long or across an await.
     #[must_use]
-    #[doc(hidden)]
     pub fn to_arc(&self) -> Arc<T> {
         self.values.load_full()
     }
@@ -250,7 +246,6 @@ impl<T: Section> Config<T> {
 
     /// Time and number of changes.
     #[must_use]
-    #[doc(hidden)]
     pub fn version(&self) -> Version {
         self.state.lock().version
     }
@@ -268,7 +263,6 @@ impl<T: Section> Config<T> {
 
     /// Saves later changes to this file. By default they go to the configuration file (option `-c`), or are not saved
     /// if there is none.
-    #[doc(hidden)]
     pub fn store_in(&self, path: PathBuf) {
         self.state.lock().save_path = Some(path);
     }
@@ -278,7 +272,6 @@ impl<T: Section> Config<T> {
     ///
     /// # Errors
     /// As [`Config::update`], or the text is not in properties format.
-    #[doc(hidden)]
     pub fn update_text(&self, text: &[u8]) -> Result<Update, UpdateError> {
         self.update(&PropertiesFile::parse(text)?)
     }
@@ -289,7 +282,6 @@ impl<T: Section> Config<T> {
     /// # Errors
     /// [`UpdateError`]: a key is unknown or cannot be changed, a value is wrong, values contradict each other, or the
     /// file could not be written.
-    #[doc(hidden)]
     pub fn update(&self, requested: &PropertiesFile) -> Result<Update, UpdateError> {
         let mut state = self.state.lock();
         let old = self.values.load_full();
@@ -361,7 +353,6 @@ impl<T: Section> Config<T> {
 
     /// Changes values in memory only, even those of immutable keys. For values that the server chooses itself, such as
     /// a broker's role after an election.
-    #[doc(hidden)]
     pub fn override_with(&self, change: impl FnOnce(&mut T)) {
         let _guard = self.state.lock();
         let mut values = T::clone(&self.values.load_full());
@@ -370,7 +361,6 @@ impl<T: Section> Config<T> {
     }
 
     /// Whether this key was set explicitly, at startup or by an update.
-    #[doc(hidden)]
     pub fn is_given(&self, key: &str) -> bool {
         self.state.lock().explicit_keys.contains_key(key)
     }

@@ -62,25 +62,14 @@ mod value;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use error::UpdateError;
-pub use error::{ConfigError, Invalid, Origin, Problem, Warning};
-pub use live::Config;
-#[doc(hidden)]
-pub use live::{Change, Finish, Snapshot, Update, Version};
-pub(crate) use security::looks_secret;
-pub use sources::Sources;
-#[doc(hidden)]
-pub use sources::environment_name;
-#[doc(hidden)]
-pub use value::{ByteSize, Reading, Value};
-
-#[doc(hidden)]
-pub use value::check_range;
+pub use error::{ConfigError, Invalid, Origin, Problem, UpdateError, Warning};
+pub use live::{Change, Config, Finish, LayeredConfig, Snapshot, Update, Version};
+pub use security::looks_secret;
+pub use sources::{RawSetting, Sources, environment_name};
+pub use value::{ByteSize, Reading, Value, check_range};
 
 /// The declaration of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Key {
     /// The key as RocketMQ spells it.
     pub name: &'static str,
@@ -101,7 +90,6 @@ pub struct Key {
 }
 
 impl Key {
-    #[doc(hidden)]
     #[must_use]
     pub const fn declare(name: &'static str, expected: &'static str, doc: &'static str) -> Self {
         Self {
@@ -126,28 +114,23 @@ impl Key {
 /// A configuration struct. Made by `config!`, not by hand.
 pub trait Section: Default + Clone + Send + Sync + 'static {
     /// Visits every key in the order of declaration, including those of nested sections.
-    #[doc(hidden)]
     fn keys(visit: &mut dyn FnMut(&'static Key));
 
     /// Sets the key `name` (not an alias) in every section that declares it. Returns false if no section does.
     ///
     /// # Errors
     /// A description of the expected value, as in "a number from 1 to 65535".
-    #[doc(hidden)]
     fn set(&mut self, name: &str, text: &str, reading: Reading) -> Result<bool, String>;
 
     /// Visits every key with its value, `None` if it is not set.
-    #[doc(hidden)]
     fn show(&self, visit: &mut dyn FnMut(&'static Key, Option<String>));
 
     /// Computes the defaults that depend on other keys. A key keeps its value if `given` says that the user has set it.
-    #[doc(hidden)]
     fn derive(&mut self, given: &dyn Fn(&str) -> bool);
 }
 
 /// The declaration of a key, by its name or an alias.
 #[must_use]
-#[doc(hidden)]
 pub fn find_key<T: Section>(name: &str) -> Option<&'static Key> {
     let mut found = None;
     T::keys(&mut |key| {
@@ -161,7 +144,6 @@ pub fn find_key<T: Section>(name: &str) -> Option<&'static Key> {
 /// Lists the mistakes in a declaration that the compiler cannot find: one name for two keys, two keys with the same
 /// environment variable, or a key without description. Every server calls this in a unit test.
 #[must_use]
-#[doc(hidden)]
 pub fn faults<T: Section>() -> Vec<String> {
     let mut faults = Vec::new();
     let mut names = std::collections::HashMap::new();

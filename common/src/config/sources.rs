@@ -28,7 +28,6 @@ impl Sources {
 
     /// Adds keys with their values and origins. They override the file, and the environment overrides them.
     #[must_use]
-    #[doc(hidden)]
     pub fn with_values(mut self, values: Vec<(String, String, Origin)>) -> Self {
         self.values.extend(values);
         self
@@ -74,7 +73,6 @@ impl Sources {
 
     /// Adds command-line arguments that belong to no option. They set nothing, and cause a warning.
     #[must_use]
-    #[doc(hidden)]
     pub fn with_surplus_words(mut self, stray_arguments: &[String]) -> Self {
         self.stray_arguments = stray_arguments.to_vec();
         self

@@ -200,7 +200,6 @@ impl Value for ByteSize {
 ///
 /// # Errors
 /// A description of the expected value, with both ends of the range.
-#[doc(hidden)]
 pub fn check_range<T: Value + PartialOrd>(
     value: &T,
     range: &RangeInclusive<T>,

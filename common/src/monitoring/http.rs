@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
-use minimq_protocol::internal::health::{Impact, Problem, ProblemKind, ProblemList};
+use minimq_protocol::report::health::{Impact, Problem, ProblemKind, ProblemList};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;

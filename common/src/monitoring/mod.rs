@@ -15,17 +15,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use minimq_protocol::internal::health::{Impact, Problem, ProblemKind, ProblemList};
-use minimq_remoting::internal::Listener;
-use minimq_remoting::{ClientTls, ServerTls};
+pub use keys::{Exporter, Labels, MonitoringKeys};
+use minimq_protocol::report::health::{Impact, Problem, ProblemKind, ProblemList};
+use minimq_remoting::{ClientTls, Listener, ServerTls};
 use parking_lot::{Mutex, RwLock};
+pub use series::{Family, Figure, Histogram, Quantile, Series, Total};
+pub use server::Served;
 use tokio_util::sync::CancellationToken;
 
 use crate::http::HttpAcceptor;
-
-pub use keys::{Exporter, Labels, MonitoringKeys};
-pub use series::{Family, Figure, Histogram, Quantile, Series, Total};
-pub use server::Served;
 
 /// A role's most severe health problem, not counting warnings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +37,6 @@ pub struct Trouble {
 }
 
 impl Trouble {
-    #[doc(hidden)]
     #[must_use]
     pub fn into_problem(self) -> Problem {
         let impact = if self.is_waiting {
@@ -195,7 +192,7 @@ impl Monitoring {
     ///
     /// # Errors
     /// The address is in use or does not belong to this machine, or the certificate cannot be used.
-    pub fn start_with(
+    pub fn start(
         keys: &MonitoringKeys,
         (port, tls): (u16, ServerTls),
         node: Node,

@@ -6,16 +6,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
+use minimq_protocol::report::health::{Impact, ProblemKind, ProblemList};
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
-use crate::escape::escape_lines;
-
 use super::{Monitored, keys, process};
+use crate::escape::escape_lines;
 
 /// The names of the metrics that exceeded the limit, each with the number of dropped series.
 type DroppedSeries = Vec<(String, u64)>;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
+use minimq_protocol::report::health::{Impact, ProblemKind, ProblemList};
 use minimq_remoting::{Latencies, Latency, LatencyRow, Server, Service};
 
 use super::{
@@ -68,7 +68,7 @@ impl Monitoring {
     /// Returns `None` if the configuration disables the endpoint.
     ///
     /// # Errors
-    /// As [`Monitoring::start_with`].
+    /// As [`Monitoring::start`].
     pub fn of_server<S: Service, R: Monitored>(
         server: &Server<S>,
         role: &Arc<R>,
@@ -78,7 +78,7 @@ impl Monitoring {
     ) -> Result<Option<Self>, MonitoringError> {
         let latencies = Arc::new(Latencies::default());
         let served = Served::new(role, latencies.clone());
-        let monitoring = Self::start_with(config, (metrics_port, server.tls()), node, served)?;
+        let monitoring = Self::start(config, (metrics_port, server.tls()), node, served)?;
         if monitoring.is_some() {
             server.measure(latencies);
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use minimq_protocol::internal::sql::DEFAULT_MAX_BODY;
+use minimq_sql::DEFAULT_MAX_BODY;
 
 /// Limits of an engine. Sizes in bytes.
 #[derive(Debug, Clone)]

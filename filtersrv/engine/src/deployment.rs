@@ -56,4 +56,12 @@ impl Deployment {
         }
         lines.push_back(line);
     }
+
+    /// For a test run: makes `observer` record the filter's log lines, and the parameters that it reads.
+    #[must_use]
+    pub fn observed_by(mut self, observer: Arc<Observer>) -> Self {
+        observer.watch_parameters(self.parameters.keys().cloned());
+        self.observer = Some(observer);
+        self
+    }
 }

@@ -71,4 +71,10 @@ impl Filter {
     pub fn size(&self) -> usize {
         self.size
     }
+
+    /// Whether the filter imports a function whose result may depend on a message's body.
+    pub fn reads_bodies(&self) -> bool {
+        let mut imports = self.instance_pre.module().imports();
+        imports.any(|import| crate::abi::reads_body(import.name()))
+    }
 }

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use minimq_protocol::message::MessageView;
-use minimq_protocol::message_id::MAX_ID_LEN;
+use minimq_protocol::message::id::MAX_ID_LEN;
+use minimq_protocol::message::properties::name;
+use minimq_protocol::message::sys_flag::message as message_flag;
 use minimq_protocol::name::RETRY_PREFIX;
-use minimq_protocol::properties::name;
-use minimq_protocol::sys_flag::message as message_flag;
 use parking_lot::Mutex;
 use wasmtime::{Caller, Linker, Memory, ResourceLimiter};
 

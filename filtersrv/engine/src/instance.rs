@@ -249,7 +249,7 @@ fn classify_failure(error: &wasmtime::Error, host: &mut Host) -> Failure {
 impl Filter {
     /// Creates an instance and runs the module's start function, then its exports `_initialize` and `init`.
     /// `deployment` is `None` for a filter that a consumer has uploaded.
-    pub fn instantiate_in(
+    pub fn instantiate(
         self: &Arc<Self>,
         context: FilterContext,
         deployment: Option<Arc<Deployment>>,

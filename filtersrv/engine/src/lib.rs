@@ -15,10 +15,8 @@
 //! messages through it, and `host` implements the functions that a filter imports.
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod abi;
 mod budget;
-mod compat;
 mod compile_error;
 mod config;
 mod context;
@@ -30,8 +28,6 @@ mod explained;
 mod filter;
 mod host;
 mod instance;
-#[doc(hidden)]
-pub mod internal;
 mod module;
 mod observer;
 mod printed;
@@ -41,15 +37,11 @@ mod time_limit;
 mod wasi;
 
 pub use compile_error::CompileError;
-#[doc(hidden)]
 pub use config::EngineConfig;
-#[doc(hidden)]
 pub use context::{Failure, FilterContext, InstanceError};
-#[doc(hidden)]
 pub use deployment::Deployment;
-#[doc(hidden)]
 pub use engine::Engine;
-#[doc(hidden)]
 pub use filter::{Filter, FilterHash};
-#[doc(hidden)]
 pub use instance::{Batch, Instance};
+pub use module::check_upload;
+pub use observer::{LogLine, Observer};

@@ -1,9 +1,9 @@
 //! Converts an upload to the binary form, and validates it before it is compiled. An error names the first problem.
 
-use base64::Engine as _;
-use base64::alphabet;
-use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use std::borrow::Cow;
+
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use base64::{Engine as _, alphabet};
 use wasmparser::{
     CompositeInnerType, ExternalKind, FuncType, Parser, Payload, TypeRef, ValType, Validator,
     WasmFeatures,
@@ -329,4 +329,19 @@ fn check_import(
         name: name.to_owned(),
         expected,
     })
+}
+
+/// Validates an upload without compiling it. Size limits are not checked, because each server can configure its own.
+pub fn check_upload(upload: &[u8]) -> Result<(), CompileError> {
+    const UNLIMITED: usize = u32::MAX as usize;
+    let config = EngineConfig {
+        max_module_size: UNLIMITED,
+        max_functions: UNLIMITED,
+        max_function_size: UNLIMITED,
+        max_memory: UNLIMITED,
+        max_table_elements: UNLIMITED,
+        ..EngineConfig::default()
+    };
+    let binary = to_binary(upload, &config)?;
+    validate(&binary, &config)
 }

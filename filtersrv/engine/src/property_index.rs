@@ -1,7 +1,7 @@
 //! An index into a message's encoded properties (`name\x01value\x02…`). It is built when a filter first asks for a
 //! property, so that later lookups only compare names.
 
-use minimq_protocol::properties::{NAME_SEPARATOR, PAIR_SEPARATOR};
+use minimq_protocol::message::properties::{NAME_SEPARATOR, PAIR_SEPARATOR};
 
 /// The largest capacity, in properties, that the index keeps for the next message.
 const MAX_RETAINED_CAPACITY: usize = 256;
@@ -60,7 +60,7 @@ impl PropertyIndex {
     }
 }
 
-/// Reads the text with the rules of [`minimq_protocol::properties::Properties`], in one pass.
+/// Reads the text with the rules of [`minimq_protocol::message::properties::Properties`], in one pass.
 fn build_index(text: &[u8], spans: &mut Vec<PropertySpan>) {
     spans.clear();
     let mut begin = 0;
@@ -131,8 +131,9 @@ fn separator_candidate_mask(word: [u8; 8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use minimq_protocol::message::properties::Properties;
+
     use super::*;
-    use minimq_protocol::properties::Properties;
 
     fn assert_index_agrees_with_protocol(text: &[u8]) {
         let mut index = PropertyIndex::default();

@@ -22,7 +22,7 @@ fn module(text: &[u8], functions: &str) -> Vec<u8> {
 fn results<const N: usize>(text: &[u8], code: &str) -> [Result<bool, String>; N] {
     let function = format!(r#"(func (export "filter") (result i32) {code})"#);
     let filter = engine().compile(&module(text, &function)).unwrap();
-    let mut instance = filter.instantiate(FilterContext::default()).unwrap();
+    let mut instance = filter.instantiate(FilterContext::default(), None).unwrap();
     std::array::from_fn(|_| {
         assert!(!instance.is_spent());
         instance
@@ -58,7 +58,7 @@ fn a_code_of_the_sdk_shows_as_its_author_wrote_it() {
 fn a_failure_holds_the_filters_text() {
     let function = r#"(func (export "filter") (result i32) (call $explain) i32.const -107)"#;
     let filter = engine().compile(&module(b"no price", function)).unwrap();
-    let mut instance = filter.instantiate(FilterContext::default()).unwrap();
+    let mut instance = filter.instantiate(FilterContext::default(), None).unwrap();
     let text = Some("no price".to_owned());
     assert_eq!(
         instance.batch().run(&message(&[], b"", 0)),

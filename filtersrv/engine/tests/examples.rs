@@ -6,8 +6,8 @@ use std::process::Command;
 
 use bytes::Bytes;
 use minimq_filter_engine::{Failure, FilterContext, Instance};
+use minimq_protocol::message::properties::PropertiesBuf;
 use minimq_protocol::message::{MessageView, RecordFields};
-use minimq_protocol::properties::PropertiesBuf;
 
 fn message(properties: &[(&str, &str)], body: &[u8]) -> MessageView<Bytes> {
     let mut text = PropertiesBuf::new();
@@ -27,7 +27,7 @@ fn message(properties: &[(&str, &str)], body: &[u8]) -> MessageView<Bytes> {
         store_host: "127.0.0.1:2".parse().unwrap(),
         reconsume_times: 0,
         prepared_transaction_offset: 0,
-        body_crc: minimq_protocol::crc::body_crc(body),
+        body_crc: minimq_protocol::message::crc::body_crc(body),
         body,
         properties: text.as_str().as_bytes(),
         appended_properties: &[],
@@ -37,7 +37,7 @@ fn message(properties: &[(&str, &str)], body: &[u8]) -> MessageView<Bytes> {
 
 fn start(module: &[u8]) -> Instance {
     let filter = crate::support::engine().compile(module).unwrap();
-    filter.instantiate(FilterContext::default()).unwrap()
+    filter.instantiate(FilterContext::default(), None).unwrap()
 }
 
 fn load(path: &Path) -> Instance {

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use minimq_filter_engine::{
     CompileError, Engine, EngineConfig, Failure, Filter, FilterContext, InstanceError,
 };
-use minimq_protocol::compression::CompressionType;
+use minimq_protocol::message::compression::CompressionType;
+use minimq_protocol::message::properties::PropertiesBuf;
+use minimq_protocol::message::sys_flag::message::COMPRESSED;
 use minimq_protocol::message::{MessageView, RecordFields};
-use minimq_protocol::properties::PropertiesBuf;
-use minimq_protocol::sys_flag::message::COMPRESSED;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::support::engine;
@@ -72,7 +72,7 @@ pub(crate) fn message(
         store_host: host,
         reconsume_times: 2,
         prepared_transaction_offset: 9,
-        body_crc: minimq_protocol::crc::body_crc(body),
+        body_crc: minimq_protocol::message::crc::body_crc(body),
         body,
         properties: text.as_str().as_bytes(),
         appended_properties: &[],
@@ -81,7 +81,11 @@ pub(crate) fn message(
 }
 
 fn verdict(filter: &Arc<Filter>, message: &MessageView<Bytes>) -> Result<bool, Failure> {
-    filter.instantiate(context()).unwrap().batch().run(message)
+    filter
+        .instantiate(context(), None)
+        .unwrap()
+        .batch()
+        .run(message)
 }
 
 /// The example of the documentation: every third `SequenceId` above 10.
@@ -102,7 +106,7 @@ const SEQUENCE_ID: &str = r#"(module
 #[test]
 fn the_example_keeps_every_third_above_ten() {
     let filter = engine().compile(SEQUENCE_ID.as_bytes()).unwrap();
-    let mut instance = filter.instantiate(context()).unwrap();
+    let mut instance = filter.instantiate(context(), None).unwrap();
     let mut batch = instance.batch();
     let kept: Vec<u32> = (0..100u32)
         .filter(|n| {
@@ -616,7 +620,7 @@ fn endless_loops_end_at_the_time_limit() {
         .unwrap()
         .compile(module(&[], "(loop (br 0)) i32.const 0").as_bytes())
         .unwrap();
-    let mut instance = filter.instantiate(context()).unwrap();
+    let mut instance = filter.instantiate(context(), None).unwrap();
     let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
     let begin = cpu_time();
     let failure = instance.batch().run(&message(&[], b"", 0)).unwrap_err();
@@ -641,7 +645,7 @@ fn recursion_traps_and_memory_stays_within_its_limit() {
         (i32.sub (i32.const 0) (memory.size))",
     );
     let filter = engine.compile(bomb.as_bytes()).unwrap();
-    let mut instance = filter.instantiate(context()).unwrap();
+    let mut instance = filter.instantiate(context(), None).unwrap();
     assert_eq!(
         instance.batch().run(&m),
         Err(Failure::Guest {
@@ -668,16 +672,16 @@ fn instances_and_their_memory_are_bounded_over_all_filters() {
     let filter = engine
         .compile(module(&[], "i32.const 1").as_bytes())
         .unwrap();
-    let first = filter.instantiate(context()).unwrap();
-    let second = filter.instantiate(context()).unwrap();
-    let refusal = filter.instantiate(context()).unwrap_err();
+    let first = filter.instantiate(context(), None).unwrap();
+    let second = filter.instantiate(context(), None).unwrap();
+    let refusal = filter.instantiate(context(), None).unwrap_err();
     assert!(matches!(refusal, InstanceError::Start(_)));
     assert!(
         refusal.to_string().contains("maxFilterMemoryTotal"),
         "{refusal}"
     );
     drop(first);
-    let third = filter.instantiate(context()).unwrap();
+    let third = filter.instantiate(context(), None).unwrap();
     drop((second, third));
     let none = Engine::new(EngineConfig {
         max_instances: 0,
@@ -732,7 +736,7 @@ fn logging_accepts_any_pointer_and_length() {
     let filter = engine()
         .compile(module(&[("log", "(param i32 i32 i32)")], code).as_bytes())
         .unwrap();
-    let mut instance = filter.instantiate(context()).unwrap();
+    let mut instance = filter.instantiate(context(), None).unwrap();
     let mut batch = instance.batch();
     for _ in 0..1000 {
         assert_eq!(batch.run(&message(&[], b"", 0)), Ok(true));
@@ -766,7 +770,7 @@ fn the_limits_grow_with_the_body_that_a_filter_reads_and_no_further() {
         );
         // On a connection's task the limit must hold as it is.
         let (mut instance, limit) = (
-            filter.instantiate(context()).unwrap(),
+            filter.instantiate(context(), None).unwrap(),
             Duration::from_millis(1),
         );
         assert_eq!(

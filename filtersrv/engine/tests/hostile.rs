@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use minimq_filter_engine::{Engine, EngineConfig, Failure, FilterContext};
+use minimq_protocol::message::properties::PropertiesBuf;
 use minimq_protocol::message::{MessageView, RecordFields};
-use minimq_protocol::properties::PropertiesBuf;
 
 use crate::support::engine;
 
@@ -37,7 +37,7 @@ fn message() -> MessageView<Bytes> {
         store_host: host,
         reconsume_times: 0,
         prepared_transaction_offset: 0,
-        body_crc: minimq_protocol::crc::body_crc(b"body"),
+        body_crc: minimq_protocol::message::crc::body_crc(b"body"),
         body: b"body",
         properties: properties.as_str().as_bytes(),
         appended_properties: &[],
@@ -52,7 +52,7 @@ fn verdict(module: &str) -> Result<bool, Failure> {
 
 fn verdict_in(engine: &Engine, module: &str) -> Result<bool, Failure> {
     let filter = engine.compile(module.as_bytes()).unwrap();
-    let mut instance = filter.instantiate(FilterContext::default()).unwrap();
+    let mut instance = filter.instantiate(FilterContext::default(), None).unwrap();
     assert!(instance.memory() <= 16 << 20);
     let verdict = instance.batch().run(&message());
     assert!(instance.memory() <= 16 << 20);
@@ -123,7 +123,7 @@ fn memory_that_was_refused_is_not_counted() {
                (func (export \"filter\") (result i32) {code} i32.const 1))"
         );
         let filter = engine.compile(module.as_bytes()).unwrap();
-        let mut instance = filter.instantiate(FilterContext::default()).unwrap();
+        let mut instance = filter.instantiate(FilterContext::default(), None).unwrap();
         assert_eq!(instance.batch().run(&message()), Ok(true));
         assert!(!instance.is_spent(), "it need not be replaced");
         assert_eq!(instance.memory(), pages * 65_536);
@@ -139,7 +139,7 @@ fn a_module_with_much_initial_memory_runs_until_it_needs_more() {
                (func (export \"filter\") (result i32) {code} i32.const 1))"
         );
         let filter = engine().compile(module.as_bytes()).unwrap();
-        let mut instance = filter.instantiate(FilterContext::default()).unwrap();
+        let mut instance = filter.instantiate(FilterContext::default(), None).unwrap();
         assert_eq!(instance.batch().run(&message()), Ok(true));
         assert_eq!(instance.is_spent(), spent, "{code}");
     }
@@ -347,7 +347,7 @@ fn modules_hold_no_files_open() {
         .map(|n| {
             let parts = format!("(data (i32.const {n}) \"data\") {FILTER}");
             let filter = engine.compile(with(&parts).as_bytes()).unwrap();
-            let instance = filter.instantiate(FilterContext::default()).unwrap();
+            let instance = filter.instantiate(FilterContext::default(), None).unwrap();
             (filter, instance)
         })
         .collect();

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use minimq_filter_engine::FilterContext;
-use minimq_filter_engine::internal::{self, Observer};
+use minimq_filter_engine::{FilterContext, Observer, check_upload};
 
 use crate::filters::message;
 use crate::support::engine;
@@ -47,9 +46,9 @@ fn call(function: &str, arguments: &[i32]) -> String {
 fn run(parts: &str, code: &str) -> (Result<bool, String>, Vec<String>) {
     let filter = engine().compile(module(parts, code).as_bytes()).unwrap();
     let observer = Arc::new(Observer::default());
-    let deployment = internal::observed_deployment([].into(), observer.clone());
+    let deployment = minimq_filter_engine::Deployment::new([].into()).observed_by(observer.clone());
     let mut instance = filter
-        .instantiate_in(FilterContext::default(), Some(deployment.into()))
+        .instantiate(FilterContext::default(), Some(deployment.into()))
         .unwrap();
     let result = instance.batch().run(&message(&[], b"", 0));
     let lines = observer
@@ -119,7 +118,7 @@ fn an_exit_is_a_failure_with_the_text_of_the_panic() {
 #[test]
 fn a_program_is_refused_with_the_option_that_makes_a_library() {
     let program = module(r#"(func (export "_start"))"#, "i32.const 1");
-    let refusal = internal::check(program.as_bytes()).unwrap_err();
+    let refusal = check_upload(program.as_bytes()).unwrap_err();
     assert!(refusal.to_string().contains("-buildmode=c-shared"));
 }
 

@@ -35,6 +35,7 @@
 //! assert_eq!(error.to_string(), "the order has no price");
 //! ```
 #![no_std]
+#![warn(missing_docs)]
 
 extern crate alloc;
 
@@ -45,7 +46,7 @@ use core::fmt;
 pub use minimq_filter_sdk_macros::{filter, init};
 
 #[doc(hidden)]
-pub mod internal;
+pub mod returned;
 #[cfg(target_arch = "wasm32")]
 #[path = "guest.rs"]
 mod source;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use minimq_filter_sdk::internal::{DisplayResult, Returned};
+use minimq_filter_sdk::returned::{DisplayResult, Returned};
 use minimq_filter_sdk::{Error, Level, Message, Verdict, filter, init};
 
 /// What a filter returns for an error that has only a text. `Error::Own(n)` is returned as this code minus `n`.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use minimq_protocol::Command;
-use minimq_protocol::acl_signature::{ACCESS_KEY, SIGNATURE, SigningKey};
 use minimq_protocol::code::{request, response};
+use minimq_protocol::wire::signature::{ACCESS_KEY, SIGNATURE, SigningKey};
 use minimq_remoting::{Client, ClientConfig, RequestSigner};
 
 use crate::support::*;

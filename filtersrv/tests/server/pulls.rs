@@ -10,8 +10,8 @@ use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::PullMessageRequest;
 use minimq_protocol::message::RecordFields;
-use minimq_protocol::properties::PropertiesBuf;
-use minimq_protocol::sys_flag::pull as pull_flag;
+use minimq_protocol::message::properties::PropertiesBuf;
+use minimq_protocol::message::sys_flag::pull as pull_flag;
 use parking_lot::Mutex;
 
 use crate::support::*;
@@ -40,7 +40,7 @@ pub(crate) fn record_of(n: u32, body: &[u8]) -> Vec<u8> {
         store_host: "127.0.0.1:10911".parse().unwrap(),
         reconsume_times: 0,
         prepared_transaction_offset: 0,
-        body_crc: minimq_protocol::crc::body_crc(body),
+        body_crc: minimq_protocol::message::crc::body_crc(body),
         body,
         properties: properties.as_str().as_bytes(),
         appended_properties: &[],

@@ -6,11 +6,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::{PullMessageRequest, RegisterMessageFilterClassRequest};
-use minimq_protocol::sys_flag::pull as pull_flag;
-use minimq_protocol::{Command, frame};
+use minimq_protocol::message::crc::body_crc;
+use minimq_protocol::message::sys_flag::pull as pull_flag;
+use minimq_protocol::wire::frame;
 
 use crate::support::*;
 

@@ -12,7 +12,7 @@ use minimq_protocol::header::{
     GetRouteInfoRequest, QueryConsumerOffsetRequest, QueryConsumerOffsetResponse,
     RegisterFilterServerRequest,
 };
-use minimq_protocol::sys_flag::pull as pull_flag;
+use minimq_protocol::message::sys_flag::pull as pull_flag;
 use minimq_test_servers::name_server;
 use minimq_testkit::Keys;
 use parking_lot::Mutex;

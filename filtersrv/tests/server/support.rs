@@ -13,14 +13,14 @@ use minimq_filtersrv::{FilterServer, FiltersrvConfig, Running};
 use minimq_protocol::Command;
 use minimq_protocol::body::FilterServerStats;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::crc::body_crc;
 use minimq_protocol::header::{
     PullMessageRequest, PullMessageResponse, RegisterFilterServerResponse,
     RegisterMessageFilterClassRequest, SendMessageRequest,
 };
+use minimq_protocol::message::crc::body_crc;
+use minimq_protocol::message::properties::PropertiesBuf;
+use minimq_protocol::message::sys_flag::pull as pull_flag;
 use minimq_protocol::message::{MessageView, split_records};
-use minimq_protocol::properties::PropertiesBuf;
-use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_remoting::{
     Answers, Client, ClientConfig, Connection, Server, ServerConfig, ServerHandle, Service,
 };

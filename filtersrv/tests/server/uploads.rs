@@ -2,7 +2,7 @@
 
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::crc::body_crc;
+use minimq_protocol::message::crc::body_crc;
 
 use crate::support::*;
 

@@ -8,12 +8,10 @@ use std::time::Duration;
 
 use futures_util::future::{FutureExt, LocalBoxFuture};
 use futures_util::stream::{self, StreamExt};
-use minimq_client::internal::builder_inside_server;
-use minimq_client::{Admin, Client, Credentials, Error};
-use minimq_protocol::body::ClusterInfo;
+use minimq_client::{Admin, Client, ClientBuilder, Credentials, Error};
+use minimq_protocol::body::{ClusterInfo, MASTER_ID};
+use minimq_protocol::catalog::sets::CatalogMembership;
 use minimq_protocol::code::response;
-use minimq_protocol::internal::MASTER_ID;
-use minimq_protocol::internal::catalog::sets::CatalogMembership;
 
 use super::credentials;
 use super::reachability::{Needs, Reach};
@@ -81,7 +79,7 @@ impl Context {
         // The list is parsed only to report an invalid address as a usage error.
         minimq_common::names::parse_list(&servers)
             .map_err(|error| Failure::Usage(error.to_string()))?;
-        let mut builder = builder_inside_server()
+        let mut builder = ClientBuilder::inside_server()
             .name_servers(servers)
             .tls(tls.client());
         let account = credentials::find(&common)?;
@@ -121,7 +119,7 @@ impl Context {
         tls: impl IntoIterator<Item = (String, String)>,
         account: Option<Credentials>,
     ) -> Result<Self, String> {
-        let mut builder = builder_inside_server()
+        let mut builder = ClientBuilder::inside_server()
             .name_servers(name_servers)
             .tls(TlsKeys(tls.into_iter().collect()).client());
         let has_account = account.is_some();

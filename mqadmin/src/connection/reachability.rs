@@ -4,8 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
-use minimq_protocol::body::ClusterInfo;
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::{ClusterInfo, MASTER_ID};
 
 use crate::failure::Failure;
 

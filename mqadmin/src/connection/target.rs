@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use minimq_protocol::internal::catalog::sets::CatalogMembership;
+use minimq_protocol::catalog::sets::CatalogMembership;
 
 use super::context::Context;
 use super::reachability::Needs;

@@ -7,10 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use minimq_client::{Admin, Error};
-use minimq_protocol::body::ClusterInfo;
-use minimq_protocol::internal::MASTER_ID;
-use minimq_protocol::internal::catalog::entries::SetState;
-use minimq_protocol::internal::catalog::sets::CatalogMembership;
+use minimq_protocol::body::{ClusterInfo, MASTER_ID};
+use minimq_protocol::catalog::entries::SetState;
+use minimq_protocol::catalog::sets::CatalogMembership;
 
 #[cfg_attr(test, derive(Default))]
 pub(crate) struct Topology {

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use maud::{Markup, html};
+use minimq_protocol::message::timer::RecallHandle;
 use minimq_protocol::name;
-use minimq_protocol::timer::RecallHandle;
 
 use super::forms::{Action, Field, Kind, MAX_QUEUES, find};
 use super::page::{Fields, Page, count, group_link, number, page_url, topic_link};

@@ -2,7 +2,7 @@
 //! confirmation page shows.
 
 use maud::{Markup, html};
-use minimq_protocol::internal::limits;
+use minimq_protocol::settings::limits;
 
 use super::page::Fields;
 use crate::failure::Failure;

@@ -2,7 +2,7 @@
 //! consumer group.
 
 use maud::{Markup, html};
-use minimq_protocol::internal::locate::{Consumption, GroupState, Stage};
+use minimq_protocol::report::locate::{Consumption, GroupState, Stage};
 
 use super::message_list::{link, preview};
 use super::page::{

@@ -3,13 +3,12 @@
 use maud::{Markup, html};
 use minimq_client::Delivery;
 use minimq_client::admin::{MessageTrack, TrackState};
-use minimq_client::internal::registered_broker_of;
 use minimq_protocol::body::MessageQueue;
-use minimq_protocol::internal::locate::GroupState;
-use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::message::properties::name as property;
+use minimq_protocol::message::timer::stored_due_ms;
 use minimq_protocol::name;
-use minimq_protocol::properties::name as property;
-use minimq_protocol::timer::stored_due_ms;
+use minimq_protocol::report::locate::GroupState;
 
 use super::locate::state_cell;
 use super::page::{
@@ -41,7 +40,7 @@ pub(super) async fn find_by_id(
     if let Ok(offset_id) = id.parse::<OffsetId>() {
         // An offset id contains a broker's address. Contact it only if it is a registered broker of this cluster;
         // otherwise a crafted link could make the console connect to any address.
-        if let Some(addr) = registered_broker_of(admin, offset_id).await {
+        if let Some(addr) = admin.registered_broker_of(offset_id).await {
             return Ok(vec![
                 admin.message_at(&addr, offset_id.physical_offset).await?,
             ]);

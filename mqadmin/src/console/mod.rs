@@ -43,7 +43,7 @@ mod topics;
 mod trace;
 mod users;
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -172,48 +172,9 @@ pub struct Console {
 }
 
 impl Console {
-    /// Starts a console for the cluster of these name servers. It listens on loopback, on `port` or on a free port if
-    /// that is in use. Like `mqadmin`, it takes its account from the environment or else from `conf/tools.yml`. `tls`
-    /// holds the servers' `tls.*` settings as pairs of key and value.
-    ///
-    /// # Errors
-    /// One sentence that says why the console did not start.
-    pub fn start_with(
-        name_servers: &str,
-        port: u16,
-        tls: Vec<(String, String)>,
-    ) -> Result<Self, String> {
-        let needs_login = false;
-        Self::start_on(
-            name_servers,
-            (Ipv4Addr::LOCALHOST, port).into(),
-            tls,
-            needs_login,
-        )
-    }
-
-    /// As [`start_with`](Self::start_with), for a cluster with access control. Unless the console finds an account of
-    /// its own, each visitor signs in with an account of the cluster, and has that account's rights.
-    ///
-    /// # Errors
-    /// One sentence that says why the console did not start.
-    pub fn start_with_login(
-        name_servers: &str,
-        port: u16,
-        tls: Vec<(String, String)>,
-    ) -> Result<Self, String> {
-        let needs_login = true;
-        Self::start_on(
-            name_servers,
-            (Ipv4Addr::LOCALHOST, port).into(),
-            tls,
-            needs_login,
-        )
-    }
-
     /// Takes a free port if it cannot listen on `bind`. Returns once the console's thread has created its client. With
     /// `needs_login`, visitors sign in with their own accounts unless the console has one.
-    pub(crate) fn start_on(
+    pub fn start(
         name_servers: &str,
         bind: SocketAddr,
         tls: Vec<(String, String)>,

@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::MASTER_ID;
 
 use super::roster::Roster;
 use crate::connection::context::{self, BrokerAddress, Context};

@@ -3,7 +3,7 @@
 
 use maud::{Markup, Render, html};
 use minimq_protocol::body::HaClientRuntimeInfo;
-use minimq_protocol::internal::health::IS_LONE_NODE;
+use minimq_protocol::report::health::IS_LONE_NODE;
 
 use super::page::{Fields, Page, Table, badge, count, empty, paginate, time};
 use super::plot::sparkline;

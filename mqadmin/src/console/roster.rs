@@ -5,8 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minimq_protocol::body::ClusterInfo;
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::{ClusterInfo, MASTER_ID};
 
 use crate::connection::context::BrokerAddress;
 use crate::queries::cluster::ClusterState;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use minimq_common::http::{HttpAcceptor, Reply, Request, Response};
-use minimq_remoting::internal::Listener;
+use minimq_remoting::Listener;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_local;
 

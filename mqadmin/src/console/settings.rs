@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use maud::{Markup, html};
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::MASTER_ID;
 use minimq_protocol::perm;
 
 use super::forms::{Action, CLUSTER, Change, DELETE_OFFSETS, Field, MAX_QUEUES, button};

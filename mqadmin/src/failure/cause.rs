@@ -2,9 +2,8 @@
 //! `NO_PERMISSION`, so only the remark (the response's error text) says what is wrong. This is the only module that
 //! branches on the text of an error.
 
-use minimq_client::internal::{LONE_NAME_SERVER, WRONG_BROKER};
-use minimq_client::{CallError, Error, ErrorKind, SendError};
-use minimq_common::acl::internal::USER_REMARK;
+use minimq_client::{CallError, Error, ErrorKind, LONE_NAME_SERVER, SendError, WRONG_BROKER};
+use minimq_common::acl::USER_REMARK;
 use minimq_protocol::code::response::{NO_PERMISSION, SYSTEM_ERROR};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

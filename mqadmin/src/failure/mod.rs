@@ -8,9 +8,8 @@ pub(crate) mod wording;
 use std::fmt::Display;
 
 use minimq_client::{Error, RefusalKind};
-
+use minimq_protocol::catalog::map::{Reason, Refusal};
 use minimq_protocol::code::response;
-use minimq_protocol::internal::catalog::map::{Reason, Refusal};
 
 use self::cause::{Cause, Item, is_denied};
 use crate::dialect;

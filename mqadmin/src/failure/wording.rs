@@ -2,7 +2,7 @@
 //! codes, because programs look for those.
 
 use minimq_client::Error;
-use minimq_common::acl::internal::USER_REMARK;
+use minimq_common::acl::USER_REMARK;
 use minimq_protocol::name::ClientNameError;
 
 use super::cause::{AccessProblem, without_exception};

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use minimq_client::Error;
-use minimq_client::internal::key_origins;
 use minimq_protocol::body::TopicConfig;
 use minimq_protocol::header::PreviewExpiryResponse;
 
@@ -84,7 +83,7 @@ pub(crate) async fn confirm_unset(
     }
     let change_at = async |addr: &String| {
         let hours = |values: &BTreeMap<String, String>| values.get(key)?.parse::<i64>().ok();
-        let fallback_hours = hours(&key_origins(&cx.admin, addr).await.ok()??.own_values)?;
+        let fallback_hours = hours(&cx.admin.key_origins(addr).await.ok()??.own_values)?;
         let current_hours = hours(&config(cx, addr).await.ok()?)?;
         Some((current_hours, fallback_hours))
     };

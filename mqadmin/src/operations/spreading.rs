@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 
 use minimq_client::Error;
-use minimq_protocol::body::Attributes;
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::{Attributes, MASTER_ID};
 
 use crate::connection::context::Context;
 use crate::failure::Failure;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use minimq_protocol::body::TopicConfig;
-use minimq_protocol::internal::remains::RemainsQuery;
 use minimq_protocol::perm::is_writable;
+use minimq_protocol::report::remains::RemainsQuery;
 
 use super::catalog::topics::PlannedConfigs;
 use super::order::{

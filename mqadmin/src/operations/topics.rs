@@ -8,19 +8,18 @@
 //! 3. Send the change.
 //! 4. Update the topic's order configuration.
 
+use clap::Args;
+use minimq_client::Error;
+use minimq_protocol::body::{Attributes, TopicConfig, attribute_changes};
+use minimq_protocol::name;
+use minimq_protocol::settings::limits::MAX_QUEUES;
+
 use super::catalog::topics::{self as catalog_topics, PlacedTopic, PlannedConfigs};
 use super::order_config::{self, OtherSets, WriteQueues, with_queues};
 use super::risks::{Caller, Risk};
 use super::shorter_time;
 use super::spreading::Copies;
 use super::topic_plan::TopicPlan;
-
-use clap::Args;
-use minimq_client::Error;
-use minimq_protocol::body::{Attributes, TopicConfig, attribute_changes};
-use minimq_protocol::internal::limits::MAX_QUEUES;
-use minimq_protocol::name;
-
 use crate::connection::context::Context;
 use crate::connection::target::{Target, lacks_topic};
 use crate::connection::topology::CatalogView;

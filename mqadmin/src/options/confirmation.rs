@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 
-use minimq_common::internal::escape_line;
+use minimq_common::escape::escape_line;
 
 use super::common_args::CommonArgs;
 use crate::failure::Failure;

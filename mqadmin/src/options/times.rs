@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use jiff::{Span, Timestamp, Zoned, civil};
-pub(crate) use minimq_protocol::internal::parse_duration as duration;
+pub(crate) use minimq_protocol::text::parse_duration as duration;
 
 use crate::output::time_zone::zone;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use minimq_common::config::{ByteSize, Reading, Value};
-use minimq_protocol::internal::attributes::RESERVE_TIME;
+use minimq_protocol::settings::attributes::RESERVE_TIME;
 
 use super::times::{duration, whole_hours};
 

@@ -92,7 +92,7 @@ fn fields_and_body_text(request: &PlannedRequest) -> String {
 }
 
 pub(crate) fn masked<'v>(key: &str, value: &'v str) -> &'v str {
-    if minimq_common::internal::looks_secret(key) {
+    if minimq_common::config::looks_secret(key) {
         "***"
     } else {
         value

@@ -3,7 +3,7 @@
 
 use std::io::{IsTerminal, Write};
 
-use minimq_common::internal::{escape_line, escape_lines};
+use minimq_common::escape::{escape_line, escape_lines};
 use serde_json::Value;
 
 pub(crate) use super::table::{Colour, Row};

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use minimq_client::internal::{CatalogClient, catalog_client};
-use minimq_protocol::internal::MASTER_ID;
-use minimq_protocol::internal::catalog::content::Content;
-use minimq_protocol::internal::catalog::entries::SetState;
-use minimq_protocol::internal::catalog::map::Read;
-use minimq_protocol::internal::catalog::sets::{CatalogMembership, MembershipReport};
+use minimq_protocol::body::MASTER_ID;
+use minimq_protocol::catalog::content::Content;
+use minimq_protocol::catalog::entries::SetState;
+use minimq_protocol::catalog::map::Read;
+use minimq_protocol::catalog::sets::{CatalogMembership, MembershipReport};
+use minimq_remoting::CatalogClient;
 
 use crate::connection::context::{Context, brokers_in};
 use crate::failure::Failure;
@@ -18,7 +18,9 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A client for the cluster's catalog. It ignores `--dry-run`, so callers must check `cx.dry_run` before they write.
 pub(crate) fn client(cx: &Context, cluster: &str) -> CatalogClient {
-    catalog_client(&cx.admin, cluster).retrying_for(cx.common.timeout.unwrap_or(LEADER_TIMEOUT))
+    cx.admin
+        .catalog_client(cluster)
+        .retrying_for(cx.common.timeout.unwrap_or(LEADER_TIMEOUT))
 }
 
 pub(crate) async fn read_if_any(client: &CatalogClient) -> Result<Option<Content>, Failure> {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minimq_protocol::internal::clients::ConnectedClient;
+use minimq_protocol::report::clients::ConnectedClient;
 
 use crate::connection::context::Context;
 use crate::failure::Failure;
@@ -45,7 +45,7 @@ pub(crate) async fn connected(
     cx: &Context,
     brokers: &[String],
 ) -> Result<(Vec<ClientSummary>, Vec<String>), Failure> {
-    let ask = |addr| minimq_client::internal::clients(&cx.admin, addr);
+    let ask = |addr| cx.admin.clients(addr);
     let (answers, failures) = cx.fan_out(brokers, ask).await?;
     let mut clients: BTreeMap<_, ClientSummary> = BTreeMap::new();
     for client in answers.into_iter().flat_map(|(_, list)| list.clients) {

@@ -10,15 +10,15 @@ use indicatif::ProgressBar;
 use minimq_client::{Delivery, Error, MessageQueue};
 use minimq_journal::FirstStored;
 use minimq_protocol::body::SubscriptionGroupConfig;
-use minimq_protocol::properties::name as property;
-use minimq_protocol::{name, subscription};
+use minimq_protocol::filter::subscription;
+use minimq_protocol::message::properties::name as property;
+use minimq_protocol::name;
 
 use super::answers::is_unsupported_request;
 use super::by_name::find;
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::options::period::{Period, TimeRange};
-
 use crate::options::values::List;
 use crate::output::{terminal, text};
 

@@ -29,9 +29,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use minimq_protocol::body::MixedMember;
-use minimq_protocol::body::{MessageQueue, SubscriptionGroupConfig, TopicConfig};
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::{
+    MASTER_ID, MessageQueue, MixedMember, SubscriptionGroupConfig, TopicConfig,
+};
 use minimq_protocol::perm;
 
 use super::cluster::{ClusterState, Node};

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use minimq_client::{Error, MessageQueue};
 use minimq_protocol::body::ConsumeStats;
 use minimq_protocol::code::response;
-use minimq_protocol::internal::remains::{RemainingMessages, RemainsKind, RemainsQuery};
 use minimq_protocol::name;
+use minimq_protocol::report::remains::{RemainingMessages, RemainsKind, RemainsQuery};
 
 use super::ranking::TopicTotal;
 use crate::connection::context::Context;

@@ -8,8 +8,8 @@
 
 use minimq_client::Delivery;
 use minimq_client::admin::{MessageTrack, TrackState};
+use minimq_protocol::message::properties::name as property;
 use minimq_protocol::name;
-use minimq_protocol::properties::name as property;
 
 use crate::connection::context::Context;
 

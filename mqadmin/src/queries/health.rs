@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use minimq_client::Error;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
-use minimq_protocol::internal::health::{Impact, Problem, ProblemKind, ProblemList};
+use minimq_protocol::report::health::{Impact, Problem, ProblemKind, ProblemList};
 
 use super::answers::refusal;
 use crate::connection::context::Context;

@@ -8,14 +8,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use minimq_protocol::internal::lag::{GroupReport, LagQuery};
 use minimq_protocol::name;
+use minimq_protocol::report::lag::{GroupReport, LagQuery};
+pub(crate) use summary::{Lag, Trend};
 
 use super::answers::may_be_unsupported;
 use crate::connection::context::Context;
 use crate::failure::Failure;
-
-pub(crate) use summary::{Lag, Trend};
 
 /// How long a group's oldest message may wait before the diagnosis warns.
 pub(crate) const LATE_AFTER: Duration = Duration::from_secs(60);
@@ -112,7 +111,7 @@ pub(crate) async fn read(
     let query = &query;
     let (reports, failures) = cx
         .fan_out(masters, |addr| async move {
-            match minimq_client::internal::group_lags(&cx.admin, addr, query).await {
+            match cx.admin.group_lags(addr, query).await {
                 Err(error) if may_be_unsupported(&error) => fallback::report(cx, addr, query).await,
                 answer => answer,
             }

@@ -4,9 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use minimq_client::internal::{FilterTrial, locate_at, take_message, try_attached_filter};
-use minimq_client::{Delivery, Error, MessageQueue};
-use minimq_protocol::internal::locate::{
+use minimq_client::{Delivery, Error, FilterTrial, MessageQueue};
+use minimq_protocol::report::locate::{
     Consumption, FailedDelivery, GroupState, LocateQuery, Location, Stage, original_message_key,
 };
 
@@ -108,7 +107,7 @@ async fn ask_each_set(
     let addrs = Vec::from_iter(brokers.iter().map(|broker| broker.addr.clone()));
     let (answers, unsearched) = cx
         .fan_out(&addrs, async |addr| {
-            match locate_at(&cx.admin, addr, topic, query).await {
+            match cx.admin.locate_at(addr, topic, query).await {
                 Err(error) if is_unsupported_request(&error) => Ok::<_, Error>(None),
                 answer => answer.map(Some),
             }
@@ -155,7 +154,7 @@ async fn ask_each_set(
 impl KeyMatches {
     fn add(&mut self, cx: &Context, broker: &BrokerAddress, mut location: Location) {
         location.groups.retain(|state| is_user_group(&state.group));
-        match take_message(&cx.admin, &broker.addr, &mut location) {
+        match cx.admin.take_message(&broker.addr, &mut location) {
             Ok(message) => self.messages.push(Located {
                 broker: broker.clone(),
                 message,
@@ -246,7 +245,10 @@ async fn run_filter(
     state: &GroupState,
     message: &Delivery,
 ) -> Option<FilterTrial> {
-    let mut trial = try_attached_filter(&cx.admin, &broker.addr, &state.group, message).await?;
+    let mut trial = cx
+        .admin
+        .try_attached_filter(&broker.addr, &state.group, message)
+        .await?;
     if state.state == Consumption::Waiting && trial.blocking_filter.is_none() {
         let record = message.record();
         let queue = MessageQueue::new(record.topic(), &broker.broker_name, record.queue_id());
@@ -269,7 +271,8 @@ async fn blocking_filter(
         .ok()?;
     let offset = stats.offset_table.get(queue)?.consumer_offset;
     let next = message_at(cx, queue, offset).await.ok()??;
-    try_attached_filter(&cx.admin, addr, group, &next)
+    cx.admin
+        .try_attached_filter(addr, group, &next)
         .await?
         .blocking_filter
 }

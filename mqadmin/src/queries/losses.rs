@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use minimq_protocol::Command;
+use minimq_protocol::body::MASTER_ID;
 use minimq_protocol::code::request;
-use minimq_protocol::internal::{LOST_MESSAGES, MASTER_ID};
+use minimq_protocol::header::LOST_MESSAGES;
 
 use crate::connection::context::Context;
 use crate::output::text;

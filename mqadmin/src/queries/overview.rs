@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minimq_protocol::body::FilterServerStats;
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::{FilterServerStats, MASTER_ID};
 use serde_json::Value;
 
 use super::brokers::{first_rate, number};

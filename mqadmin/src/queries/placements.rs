@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use minimq_client::Error;
-use minimq_common::acl::internal::is_retry_or_dlq_topic;
+use minimq_common::acl::is_retry_or_dlq_topic;
 use minimq_protocol::body::{TopicConfig, TopicFilterType};
 use minimq_protocol::name;
 

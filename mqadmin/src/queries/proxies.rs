@@ -3,7 +3,7 @@
 use minimq_protocol::Command;
 use minimq_protocol::body::{KnownProxy, ProxyList, ProxyReport};
 use minimq_protocol::code::request;
-use minimq_protocol::internal::health::ProblemList;
+use minimq_protocol::report::health::ProblemList;
 
 use super::health::Health;
 use crate::connection::context::Context;

@@ -2,8 +2,7 @@
 //! clients.
 
 use minimq_client::Error;
-use minimq_protocol::body::QuotaUsage;
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::{MASTER_ID, QuotaUsage};
 
 use super::answers::is_unsupported_request;
 use crate::connection::context::{BrokerAddress, Context};

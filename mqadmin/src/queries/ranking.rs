@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use minimq_client::Error;
 use minimq_protocol::body::TopicStatsTable;
-use minimq_protocol::internal::usage::{TopicUsage, UsageQuery};
+use minimq_protocol::report::usage::{TopicUsage, UsageQuery};
 use tokio::time::timeout;
 
 use super::answers::may_be_unsupported;
@@ -101,7 +101,7 @@ impl TopicTotal {
     pub(crate) async fn fetch(cx: &Context, addr: &str, topic: &str) -> Result<Self, Error> {
         let mut query = UsageQuery::default();
         query.topic = Some(topic.to_owned());
-        let usage = match minimq_client::internal::topic_usage(&cx.admin, addr, &query).await {
+        let usage = match cx.admin.topic_usage(addr, &query).await {
             Err(error) if may_be_unsupported(&error) => None,
             answer => answer?.topics.remove(topic),
         };
@@ -198,9 +198,7 @@ pub(crate) async fn totals(cx: &Context, topics: &[String]) -> Result<Totals, Fa
     let mut sets = cx.list_brokers(None).await?;
     sets.dedup_by(|next, first| next.broker_name == first.broker_name);
     let answers = cx
-        .map_concurrently(&sets, |set| {
-            minimq_client::internal::topic_usage(&cx.admin, &set.addr, &query)
-        })
+        .map_concurrently(&sets, |set| cx.admin.topic_usage(&set.addr, &query))
         .await;
     let (mut totals, mut failures) = Totals::default();
     let mut failed_sets = Vec::new();

@@ -1,7 +1,7 @@
 //! Formats the remains of a topic that is being shrunk, or of a set that is being retired. The topic or set keeps its
 //! queues until the remains are gone.
 
-use minimq_protocol::internal::remains::{RemainingMessages, RemainsKind};
+use minimq_protocol::report::remains::{RemainingMessages, RemainsKind};
 
 use crate::output::text;
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use minimq_protocol::Command;
 use minimq_protocol::body::BrokerReplicasInfo;
 use minimq_protocol::code::request;
-use minimq_protocol::internal::fingerprint::{FINGERPRINTS_FIELD, fingerprints_in};
+use minimq_protocol::header::fingerprint::{FINGERPRINTS_FIELD, fingerprints_in};
 
 use super::answers::is_unsupported_request;
 use crate::connection::context::{Context, brokers_in};

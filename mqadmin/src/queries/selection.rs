@@ -6,11 +6,10 @@ use std::cell::{Cell, RefCell};
 use clap::Args;
 use minimq_client::admin::Expression;
 use minimq_client::{Delivery, MessageQueue};
-use minimq_protocol::subscription::TagExpression;
+use minimq_protocol::filter::subscription::TagExpression;
 
 use super::reading::QueueScan;
 use super::where_filter::{WhereEvaluator, WhereFilter};
-
 use crate::connection::context::Context;
 use crate::failure::Failure;
 use crate::options::period::{Period, TimeRange};

@@ -1,8 +1,7 @@
 //! Reads the message rates of topics and consumer groups from the brokers' statistics, summed over masters.
 
 use minimq_client::Error;
-use minimq_protocol::body::BrokerStatsData;
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::{BrokerStatsData, MASTER_ID};
 
 use crate::connection::context::Context;
 

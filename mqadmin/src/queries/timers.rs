@@ -1,7 +1,6 @@
 //! Lists a topic's timed messages that still wait for their delivery time.
 
-use minimq_protocol::body::WaitingMessage;
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::{MASTER_ID, WaitingMessage};
 
 use crate::connection::context::Context;
 use crate::failure::Failure;

@@ -1,7 +1,7 @@
 //! Distinguishes the topics that brokers create for themselves from those of users, and reads a topic's retention and
 //! type.
 
-use minimq_common::acl::internal::is_retry_or_dlq_topic;
+use minimq_common::acl::is_retry_or_dlq_topic;
 use minimq_protocol::body::TopicConfig;
 use minimq_protocol::name;
 

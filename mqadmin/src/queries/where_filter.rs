@@ -4,10 +4,9 @@
 use std::cell::RefCell;
 use std::str::FromStr;
 
-use minimq_protocol::internal::sql::{
-    DEFAULT_MAX_BODY, MismatchCounter, MismatchReport, UnreadableBody, WhereExpression,
-};
+use minimq_protocol::filter::mismatches::MismatchReport;
 use minimq_protocol::message::MessageView;
+use minimq_sql::{DEFAULT_MAX_BODY, MismatchCounter, UnreadableBody, WhereExpression};
 
 use crate::options::values::WrongValue;
 

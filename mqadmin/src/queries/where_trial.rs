@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use minimq_client::MessageQueue;
-use minimq_protocol::internal::sql::UnreadableBody;
+use minimq_sql::UnreadableBody;
 use serde_json::{Value, json};
 
 use super::body_text::json_of;

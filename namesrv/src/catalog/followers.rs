@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use minimq_protocol::internal::catalog::map::{Follower, Progress, Reason, Refusal, Version};
+use minimq_protocol::catalog::map::{Follower, Progress, Reason, Refusal, Version};
 use tokio::time::Instant;
 
 /// If a cluster has more sets than this, the oldest report is dropped.

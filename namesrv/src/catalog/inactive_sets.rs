@@ -5,9 +5,9 @@
 //! still cannot diverge, since decoded values are used only in answers and never change the replicated state.
 
 use minimq_protocol::Command;
-use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
-use minimq_protocol::internal::catalog::map::{INACTIVE_SETS_FIELD, Opaque};
-use minimq_protocol::internal::catalog::setting::{Kind, Setting};
+use minimq_protocol::catalog::entries::{SetEntry, SetState};
+use minimq_protocol::catalog::map::{INACTIVE_SETS_FIELD, Opaque};
+use minimq_protocol::catalog::setting::{Kind, Setting};
 
 use super::state::{Catalog, Catalogs, Key};
 

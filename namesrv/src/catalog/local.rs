@@ -2,9 +2,9 @@
 //! command at once.
 
 use minimq_protocol::Command;
+use minimq_protocol::catalog::map::{Reason, Refusal};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::GetMetaDataResponse;
-use minimq_protocol::internal::catalog::map::{Reason, Refusal};
 use tokio::sync::watch;
 
 use super::server::{CatalogServer, CommandLog, REQUEST_CODES, with_catalog_clusters};

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use minimq_protocol::body::QueueData;
-use minimq_protocol::internal::READ_WRITE;
-use minimq_protocol::internal::catalog::entries::{SetState, TopicEntry};
-use minimq_protocol::internal::catalog::map::Proposal;
-use minimq_protocol::internal::catalog::setting::{Kind, Setting};
+use minimq_protocol::catalog::entries::{SetState, TopicEntry};
+use minimq_protocol::catalog::map::Proposal;
+use minimq_protocol::catalog::setting::{Kind, Setting};
+use minimq_protocol::perm::READ_WRITE;
 use serde::{Deserialize, Serialize};
 
 use super::followers::Followers;

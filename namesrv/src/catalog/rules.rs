@@ -1,7 +1,7 @@
 //! Validates requests to change a catalog, and turns them into commands for the Raft log. Refused requests never reach
 //! the log.
 
-use minimq_protocol::internal::catalog::map::{
+use minimq_protocol::catalog::map::{
     ABSENT, Entry, MAX_CATALOG_BYTES, MAX_COMMAND_BYTES, Proposal, RESERVED_BYTES, Reason, Refusal,
     Staging, Step, Version,
 };

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use minimq_protocol::Command;
-use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::catalog::map::{
+use minimq_protocol::catalog::map::{
     CATALOGS_FIELD, CatalogHeader, MAX_WAIT_MS, Proposal, Read, Reason, Refusal, Staging, Status,
     StatusQuery, Step, Version,
 };
+use minimq_protocol::code::{request, response};
 use minimq_protocol::json::{self, FromValue};
 use tokio::sync::{Mutex, MutexGuard, Semaphore, watch};
 use tokio::time::timeout;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use minimq_protocol::internal::catalog::map::{Version, entry_bytes};
+use minimq_protocol::catalog::map::{Version, entry_bytes};
 use serde::{Deserialize, Serialize};
 
 /// Number of revisions whose changed keys are remembered. A reader that is further behind gets the whole catalog.

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::Command;
+use minimq_protocol::catalog::map::*;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::GetMetaDataResponse;
-use minimq_protocol::internal::catalog::map::*;
-use minimq_remoting::CallError;
-use minimq_remoting::internal::{CatalogClient, NameServers};
+use minimq_remoting::{CallError, CatalogClient, NameServers};
 use tokio::time::Instant;
 
 use super::followers::MAX_SETS;

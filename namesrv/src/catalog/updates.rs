@@ -4,9 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minimq_protocol::internal::catalog::map::{
-    Entry, Opaque, Read, Reason, Refusal, Update, Version,
-};
+use minimq_protocol::catalog::map::{Entry, Opaque, Read, Reason, Refusal, Update, Version};
 use tokio::sync::{Mutex, watch};
 
 use super::state::{Catalog, Catalogs};

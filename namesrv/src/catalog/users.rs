@@ -2,9 +2,9 @@
 
 use std::ops::Bound;
 
-use minimq_protocol::internal::catalog::content::Content;
-use minimq_protocol::internal::catalog::map::{Entry, Opaque};
-use minimq_protocol::internal::catalog::setting::Kind;
+use minimq_protocol::catalog::content::Content;
+use minimq_protocol::catalog::map::{Entry, Opaque};
+use minimq_protocol::catalog::setting::Kind;
 
 use super::state::{Catalog, Catalogs, Key, Stored};
 

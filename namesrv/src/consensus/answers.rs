@@ -5,19 +5,18 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use minimq_common::acl::internal::AuditedChange;
+use minimq_common::acl::AuditedChange;
 use minimq_common::clock::Clock;
 use minimq_protocol::Command;
 use minimq_protocol::body::{BrokerReplicasInfo, ReplicaIdentity, ReplicasInfo};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
-    AgreeRequest, CANNOT_WRITE, ElectMemberRequest, GetMetaDataResponse, RemoveMemberRequest,
-    ReportMemberRequest, ReportMemberResponse,
+    AgreeRequest, CANNOT_WRITE, ElectMemberRequest, GetMetaDataResponse, HEARTBEAT_TIMEOUT_FIELD,
+    NAME_SERVER_COUNT_FIELD, RemoveMemberRequest, ReportMemberRequest, ReportMemberResponse,
 };
-use minimq_protocol::internal::member_health::{
+use minimq_protocol::replication::member_health::{
     HEALTH_FIELD, HealthSample, UNHEALTHY_MEMBERS_FIELD,
 };
-use minimq_protocol::internal::{HEARTBEAT_TIMEOUT_FIELD, NAME_SERVER_COUNT_FIELD};
 use minimq_remoting::Answers;
 use openraft::LogIdOptionExt;
 use openraft::error::{CheckIsLeaderError, RaftError};

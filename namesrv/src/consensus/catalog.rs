@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_common::acl::internal::AuditedChange;
+use minimq_common::acl::AuditedChange;
 use minimq_protocol::Command;
-use minimq_protocol::internal::catalog::map::{Reason, Refusal};
+use minimq_protocol::catalog::map::{Reason, Refusal};
 use minimq_remoting::Responder;
 use openraft::{LogIdOptionExt, Raft};
 use tokio::sync::watch;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use minimq_protocol::header::{ElectMemberRequest, RemoveMemberRequest};
-use minimq_protocol::internal::epoch::next_generation;
+use minimq_protocol::replication::epoch::next_generation;
 
 use super::decide::{Decision, ElectionTimes, Heartbeat, NoMasterReason, decide, elect_first};
 use super::heartbeats::{Broker, Brokers, RequestedMaster};
@@ -397,9 +397,9 @@ impl Broker {
 
 #[cfg(test)]
 mod tests {
-    use minimq_protocol::header::ReportMemberRequest;
-
     use std::collections::BTreeSet;
+
+    use minimq_protocol::header::ReportMemberRequest;
 
     use super::super::decide::HEARTBEAT_TIMEOUT_MS;
     use super::*;

@@ -3,7 +3,7 @@
 
 use std::convert::Infallible;
 
-use minimq_protocol::internal::catalog::map::MAX_CATALOG_BYTES;
+use minimq_protocol::catalog::map::MAX_CATALOG_BYTES;
 use openraft::{LogId, LogIdOptionExt, Raft};
 
 use super::log::Content;

@@ -54,7 +54,7 @@ pub(super) struct RealFolder {
 impl RealFolder {
     /// Creates the folder if necessary. Fails with `WouldBlock` if another process holds the lock.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
-        minimq_common::internal::create_private_folder(path)?;
+        minimq_common::private_folder::create_private_folder(path)?;
         let handle = File::open(path)?;
         match handle.try_lock() {
             Ok(()) => {}

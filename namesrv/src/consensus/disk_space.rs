@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use minimq_common::internal::lacks_space;
+use minimq_common::atomic_file::lacks_space;
 use parking_lot::Mutex;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);

@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 
 use minimq_protocol::header::ReportMemberRequest;
-use minimq_protocol::internal::member_health::{
+use minimq_protocol::replication::member_health::{
     HUNG_AFTER_MS, HealthSample, SyncTimes, UnhealthyMembers,
 };
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use minimq_protocol::internal::address_list;
+use minimq_protocol::text::address_list;
 
 /// Maximum number of peers. More would only slow down consensus.
 pub const MAX_PEERS: usize = 9;

@@ -353,6 +353,9 @@ mod tests {
         let name = format!("{:0>MAX_TEXT$}", 0);
         join(&mut sets, &name, 0, member(0)).unwrap();
         let len = serde_json::to_vec(&sets).unwrap().len();
-        assert!(len < minimq_protocol::frame::MAX_FRAME_LEN * 3 / 4, "{len}");
+        assert!(
+            len < minimq_protocol::wire::frame::MAX_FRAME_LEN * 3 / 4,
+            "{len}"
+        );
     }
 }

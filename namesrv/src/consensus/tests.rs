@@ -6,7 +6,7 @@ use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use minimq_protocol::internal::catalog::map::MAX_CATALOG_BYTES;
+use minimq_protocol::catalog::map::MAX_CATALOG_BYTES;
 use minimq_store::io::{Disk, DiskFile, SimulatedDisk};
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::testing::{StoreBuilder, Suite};

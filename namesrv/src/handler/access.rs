@@ -13,16 +13,16 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{
-    AccessLevel, AuditedChange, CatalogUsers, Rights, ViaGateway, audit_change_via,
+use minimq_common::acl::{
+    AccessControl, AccessLevel, AclError, AclSettings, AuditedChange, CatalogUsers, Need, Request,
+    Rights, ViaGateway, audit_change_via,
 };
-use minimq_common::acl::{AccessControl, AclError, AclSettings, Need, Request};
 use minimq_protocol::Command;
-use minimq_protocol::acl_signature::{ACCESS_KEY, SIGNATURE, SigningKey};
+use minimq_protocol::catalog::map;
+use minimq_protocol::catalog::map::Reason;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::catalog::map::{self, Reason};
+use minimq_protocol::wire::signature::{ACCESS_KEY, SIGNATURE, SigningKey};
 use minimq_remoting::Connection;
-use minimq_remoting::internal::source_of;
 
 use super::{Refusal, State, kv};
 use crate::catalog::{self, CommandLog};
@@ -148,7 +148,7 @@ impl State {
             return Ok(Rights::UNLIMITED);
         }
         self.reload_broker_users(access);
-        let reader = access.sender_via(request, source_of(connection));
+        let reader = access.sender_via(request, connection.source());
         let name = reader.name();
         // Brokers in other processes may well know this account, so "no such account" would mislead.
         let is_unknown_here =
@@ -175,7 +175,7 @@ impl State {
             return Ok(());
         }
         self.reload_broker_users(access);
-        let source = source_of(connection);
+        let source = connection.source();
         let acl_request = Request {
             code: request.code,
             fields: || request.ext.iter(),
@@ -205,7 +205,7 @@ impl State {
     /// Without access control, a client of the gateway is trusted only if every broker set admits anybody. Until a set
     /// has registered, it may only read.
     fn refuses_gateway_client(&self, request: &Command, connection: &Connection) -> bool {
-        if source_of(connection).gateway_client.is_none() {
+        if connection.source().gateway_client.is_none() {
             return false;
         }
         // Take the set names from the cluster table, which also lists the sets that are down.
@@ -289,7 +289,7 @@ impl State {
         if is_routine || !is_change {
             return None;
         }
-        let mut change = audit_change_via(access, request, source_of(connection));
+        let mut change = audit_change_via(access, request, connection.source());
         if request.code == request::UPDATE_NAMESRV_CONFIG {
             change.add_settings::<NamesrvConfig>(&request.body);
         }

@@ -4,17 +4,14 @@
 use minimq_common::clock::Clock;
 use minimq_protocol::Command;
 use minimq_protocol::body::{DataVersion, Flavour, RegisterBrokerBody};
-use minimq_protocol::crc::body_crc;
+use minimq_protocol::gateway::{ACCESS_ADDRESS, OPEN_ACCESS_FIELD, SetTopology, Topology};
 use minimq_protocol::header::{
-    AddWritePermOfBrokerRequest, AddWritePermOfBrokerResponse, MASTER_EPOCH, NAME_SERVER_TIME,
-    QueryDataVersionRequest, QueryDataVersionResponse, REPLACED_MASTER, RegisterBrokerRequest,
-    RegisterBrokerResponse, TAKES_PARTS, UnRegisterBrokerRequest, WITH_ABSENT_SETS,
-    WipeWritePermOfBrokerRequest, WipeWritePermOfBrokerResponse,
+    AddWritePermOfBrokerRequest, AddWritePermOfBrokerResponse, MASTER_ADDRESS_FIELD, MASTER_EPOCH,
+    NAME_SERVER_TIME, QueryDataVersionRequest, QueryDataVersionResponse, REPLACED_MASTER,
+    RegisterBrokerRequest, RegisterBrokerResponse, TAKES_PARTS, UnRegisterBrokerRequest,
+    WITH_ABSENT_SETS, WipeWritePermOfBrokerRequest, WipeWritePermOfBrokerResponse,
 };
-use minimq_protocol::internal::MASTER_ADDRESS_FIELD;
-use minimq_protocol::internal::gateway::{
-    ACCESS_ADDRESS, OPEN_ACCESS_FIELD, SetTopology, Topology,
-};
+use minimq_protocol::message::crc::body_crc;
 use minimq_remoting::Connection;
 
 use super::{HandlerResult, LockMode, Refusal, State, log_changes, log_changes_with, success};

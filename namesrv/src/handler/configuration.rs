@@ -5,7 +5,7 @@ use minimq_common::config::{UpdateError, find_key};
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::Command;
 use minimq_protocol::code::response;
-use minimq_protocol::internal::health::DEPLOYMENT;
+use minimq_protocol::report::health::DEPLOYMENT;
 use minimq_remoting::Connection;
 
 use super::{HandlerResult, Refusal, State, success};

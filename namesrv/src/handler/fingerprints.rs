@@ -1,9 +1,9 @@
-//! Stores the [fingerprint](minimq_protocol::internal::fingerprint) that each broker sends when it registers, and hands
+//! Stores the [fingerprint](minimq_protocol::header::fingerprint) that each broker sends when it registers, and hands
 //! the fingerprints to clients. A client can then notice that it has reached a different broker with the same name and
 //! advertised address, as can happen with containers.
 
 use minimq_protocol::Command;
-use minimq_protocol::internal::fingerprint::{
+use minimq_protocol::header::fingerprint::{
     FINGERPRINT_FIELD, FINGERPRINTS_FIELD, with_fingerprints,
 };
 

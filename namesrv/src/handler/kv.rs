@@ -3,7 +3,7 @@
 //! Requests for the namespace `ORDER_TOPIC_CONFIG` are passed to `order.rs`, because order configurations may be stored
 //! in a catalog.
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
     DeleteKVConfigRequest, GetKVConfigRequest, GetKVConfigResponse, GetKVListByNamespaceRequest,

@@ -17,20 +17,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+pub(crate) use access::{follow_catalog_users, settings as access_settings};
 use dashmap::DashMap;
-use minimq_common::acl::AccessControl;
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::{AccessControl, Rights};
 use minimq_common::config::{Config, Update};
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::fingerprint::FINGERPRINTS_FIELD;
-use minimq_protocol::internal::health::{Deployment, ProblemList};
+use minimq_protocol::header::fingerprint::FINGERPRINTS_FIELD;
+use minimq_protocol::report::health::{Deployment, ProblemList};
 use minimq_protocol::{Command, HeaderError, NoHeader};
 use minimq_remoting::{Answers, CloseReason, Connection, Service};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::Instant;
-
-pub(crate) use access::{follow_catalog_users, settings as access_settings};
 
 use crate::blocking::in_thread;
 use crate::catalog;

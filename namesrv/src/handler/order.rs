@@ -2,7 +2,7 @@
 //! is in this name server's local KV file.
 
 use minimq_protocol::body::KvTable;
-use minimq_protocol::internal::catalog::map;
+use minimq_protocol::catalog::map;
 use tokio::runtime::Handle;
 
 use super::kv::log_and_refuse;

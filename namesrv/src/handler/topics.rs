@@ -1,16 +1,14 @@
 //! Handles route lookups, topic lists and topic deletion (`DefaultRequestProcessor` of RocketMQ 4.9.8).
 
 use bytes::Bytes;
-use minimq_common::acl::internal::Rights;
-use minimq_protocol::Command;
-use minimq_protocol::Language;
-use minimq_protocol::body::Flavour;
-use minimq_protocol::body::{QueueData, TopicRouteData};
+use minimq_common::acl::Rights;
+use minimq_protocol::body::{Flavour, QueueData, TopicRouteData};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     DeleteTopicFromNamesrvRequest, GetRouteInfoRequest, GetTopicsByClusterRequest, WITH_ABSENT_SETS,
 };
-use minimq_protocol::version::V4_9_4;
+use minimq_protocol::wire::version::V4_9_4;
+use minimq_protocol::{Command, Language};
 
 use super::access::is_listed_for;
 use super::{HandlerResult, LockMode, Refusal, State, log_changes, success};

@@ -10,7 +10,7 @@ use minimq_protocol::body::BrokerData;
 use parking_lot::RwLock;
 
 /// Broker id of a master. All other ids belong to slaves.
-pub const MASTER_ID: i64 = minimq_protocol::internal::MASTER_ID;
+pub const MASTER_ID: i64 = minimq_protocol::body::MASTER_ID;
 
 #[derive(Debug)]
 pub struct Broker {

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use minimq_protocol::body::{DataVersion, Flavour, TopicConfig, TopicRouteData};
-use minimq_protocol::internal::READ_WRITE;
-use minimq_protocol::perm::{INHERIT, READ, WRITE};
+use minimq_protocol::perm::{INHERIT, READ, READ_WRITE, WRITE};
 
 use super::*;
 

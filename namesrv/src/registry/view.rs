@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use dashmap::DashMap;
 use minimq_protocol::body::{ClusterInfo, QueueData, TopicList};
-use minimq_protocol::sys_flag::topic::{UNIT, UNIT_SUB};
+use minimq_protocol::message::sys_flag::topic::{UNIT, UNIT_SUB};
 
 use super::MASTER_ID;
 use super::absent::AbsentSets;

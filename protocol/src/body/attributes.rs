@@ -10,7 +10,6 @@ pub type Attributes = BTreeMap<String, String>;
 ///
 /// # Errors
 /// What is wrong with the text.
-#[doc(hidden)]
 pub fn attribute_changes(text: &str) -> Result<Attributes, String> {
     let mut changes = Attributes::new();
     for change in text
@@ -35,7 +34,6 @@ pub fn attribute_changes(text: &str) -> Result<Attributes, String> {
 }
 
 /// Writes changes in the syntax that [`attribute_changes`] reads.
-#[doc(hidden)]
 pub fn attribute_changes_text(changes: &Attributes) -> String {
     let parts = changes.iter().map(|(key, value)| {
         if value.is_empty() {

@@ -1,8 +1,9 @@
 //! JSON answers that list the producers and consumers connected to a broker.
 
+use std::collections::BTreeMap;
+
 use super::{ConsumeFromWhere, ConsumeType, MessageModel, SubscriptionData, body};
 use crate::json::{BodyError, FromValue, ToJson, Value, Writer};
-use std::collections::BTreeMap;
 
 /// The library versions of the clients that report one, by client id. Only mini-MQ's brokers list them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -11,7 +12,6 @@ pub struct ClientVersions(BTreeMap<String, String>);
 impl ClientVersions {
     /// The ext field in which a client's heartbeat carries its library version. The version number in the frame header
     /// can only denote a RocketMQ release.
-    #[doc(hidden)]
     pub const FIELD: &str = "clientVersion";
 
     /// Adds the clients of another list.
@@ -23,7 +23,7 @@ impl ClientVersions {
     /// number denotes.
     pub fn of(&self, client: &Connection) -> String {
         let reported = self.0.get(&client.client_id).cloned();
-        reported.unwrap_or_else(|| crate::version::name(client.version).into_owned())
+        reported.unwrap_or_else(|| crate::wire::version::name(client.version).into_owned())
     }
 }
 

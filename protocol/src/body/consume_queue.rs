@@ -44,7 +44,6 @@ body! {
 body! {
     /// Request CHECK_CLIENT_CONFIG (46).
     #[derive(Eq)]
-    #[doc(hidden)]
     pub struct CheckClientRequestBody: Fastjson {
         /// Client id.
         client_id: String = "clientId";

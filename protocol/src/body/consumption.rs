@@ -30,7 +30,6 @@ body! {
 body! {
     /// The end of a queue and a group's offset in it, with the additional fields that tools of RocketMQ 5.x read.
     #[derive(Copy, Eq)]
-    #[doc(hidden)]
     pub struct QueueProgress: Fastjson {
         /// End of the queue at the broker.
         broker_offset: i64 = "brokerOffset";
@@ -45,7 +44,6 @@ body! {
 
 body! {
     /// [`ConsumeStats`] as brokers of RocketMQ 5.x send it. Tools of 4.x ignore the additional fields.
-    #[doc(hidden)]
     pub struct ConsumeProgress: Fastjson, large {
         /// Messages consumed per second.
         consume_tps: f64 = "consumeTps";
@@ -115,7 +113,6 @@ body! {
 body! {
     /// Answer to QUERY_CONSUME_TIME_SPAN (303).
     #[derive(Eq)]
-    #[doc(hidden)]
     pub struct QueryConsumeTimeSpanBody: Fastjson, large {
         /// One entry for each queue.
         consume_time_span_set: Vec<QueueTimeSpan> = "consumeTimeSpanSet";
@@ -125,7 +122,6 @@ body! {
 body! {
     /// Answer to QUERY_CORRECTION_OFFSET (308).
     #[derive(Eq)]
-    #[doc(hidden)]
     pub struct QueryCorrectionOffsetBody: Standard {
         /// Queue id → the lowest offset of any group in that queue.
         correction_offsets: BTreeMap<i32, i64> = "correctionOffsets";
@@ -161,7 +157,6 @@ body! {
 body! {
     /// Which groups have consumed a message. RocketMQ declares this body, but no request uses it.
     #[derive(Eq)]
-    #[doc(hidden)]
     pub struct ConsumeByWho: Fastjson {
         /// Groups that have consumed it.
         consumed_group: Vec<String> = "consumedGroup";

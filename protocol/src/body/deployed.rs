@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::body;
-use crate::internal::sql::MismatchReport;
+use crate::filter::mismatches::MismatchReport;
 
 /// The placeholder filter name of an attachment that has an expression instead of a module.
 ///
@@ -131,7 +131,6 @@ body! {
         /// The last lines that the filter has logged, the oldest first.
         log: Vec<FilterNote> = "log";
         /// The type mismatches that occurred while evaluating the expression.
-        #[doc(hidden)]
         mismatches: MismatchReport = "mismatches";
     }
 }

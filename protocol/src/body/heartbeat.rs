@@ -69,7 +69,6 @@ body! {
 body! {
     /// A producer group of the client.
     #[derive(Eq)]
-    #[doc(hidden)]
     pub struct ProducerData: Fastjson {
         /// The group.
         group_name: String = "groupName";
@@ -79,7 +78,6 @@ body! {
 body! {
     /// A consumer group of the client.
     #[derive(Eq)]
-    #[doc(hidden)]
     pub struct ConsumerData: Fastjson {
         /// Where to start without a stored offset. `None` for unknown names (Go sends `UNKNOWN`).
         consume_from_where: Option<ConsumeFromWhere> = "consumeFromWhere";
@@ -99,7 +97,6 @@ body! {
 body! {
     /// The heartbeat that a client sends every 30 s to each broker it uses.
     #[derive(Eq)]
-    #[doc(hidden)]
     pub struct HeartbeatData: Fastjson {
         /// The client's id, in the form `ip@instance[@unit]`.
         client_id: String = "clientID";

@@ -7,7 +7,6 @@ body! {
     /// A table of strings: the answer to `GET_BROKER_RUNTIME_INFO` (28), `GET_KVLIST_BY_NAMESPACE` (219) and
     /// `REGISTER_BROKER` (103). In the answer to a registration, it holds the configuration of ordered topics.
     #[derive(Eq)]
-    #[doc(hidden)]
     pub struct KvTable: Fastjson, large {
         /// Key → value.
         table: BTreeMap<String, String> = "table";
@@ -17,7 +16,6 @@ body! {
 body! {
     /// The name server's file `kvConfig.json`.
     #[derive(Eq)]
-    #[doc(hidden)]
     pub struct KvConfigTable: Fastjson, large {
         /// Namespace → key → value. `None` if the file lacks the field, in which case the name server rejects the file.
         config_table: Option<BTreeMap<String, BTreeMap<String, String>>> = "configTable";
@@ -40,7 +38,6 @@ body! {
 body! {
     /// A list of consumer groups: the answer to `QUERY_TOPIC_CONSUME_BY_WHO` (300).
     #[derive(Eq)]
-    #[doc(hidden)]
     pub struct GroupList: Fastjson, large {
         /// The groups.
         group_list: Vec<String> = "groupList";
@@ -50,7 +47,6 @@ body! {
 body! {
     /// The members of a consumer group: the answer to `GET_CONSUMER_LIST_BY_GROUP` (38).
     #[derive(Eq)]
-    #[doc(hidden)]
     pub struct ConsumerIdList: Fastjson {
         /// The client id of each connection.
         consumer_id_list: Vec<String> = "consumerIdList";

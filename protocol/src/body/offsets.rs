@@ -29,7 +29,6 @@ body! {
 body! {
     /// Offsets of a broadcast consumer in its own file `offsets.json`.
     #[derive(Eq)]
-    #[doc(hidden)]
     pub struct LocalOffsetTable: Fastjson, large {
         /// Queue → offset.
         offset_table: BTreeMap<MessageQueue, i64> = "offsetTable";
@@ -39,7 +38,6 @@ body! {
 body! {
     /// Body of the messages in topic `OFFSET_MOVED_EVENT`.
     #[derive(Eq)]
-    #[doc(hidden)]
     pub struct OffsetMovedEvent: Fastjson {
         /// The group.
         consumer_group: String = "consumerGroup";

@@ -2,7 +2,7 @@
 //! server.
 
 use super::body;
-use crate::internal::health::Problem;
+use crate::report::health::Problem;
 
 body! {
     /// A proxy's status: the body of the request `REPORT_PROXY`.
@@ -21,7 +21,6 @@ body! {
         trouble: Option<String> = "trouble";
         /// The proxy's mini-MQ version.
         version: String = "version";
-        #[doc(hidden)]
         warnings: Option<Vec<Problem>> = "warnings";
     }
 }

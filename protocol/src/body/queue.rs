@@ -70,7 +70,6 @@ impl MapKey for MessageQueue {
 body! {
     /// LOCK_BATCH_MQ (41): the queues that a consumer wants to lock.
     #[derive(Eq)]
-    #[doc(hidden)]
     pub struct LockBatchBody: Fastjson {
         /// Client id of the consumer.
         client_id: String = "clientId";
@@ -82,13 +81,11 @@ body! {
 }
 
 /// UNLOCK_BATCH_MQ (42): the queues that a consumer unlocks. Has the same form as the lock request.
-#[doc(hidden)]
 pub type UnlockBatchBody = LockBatchBody;
 
 body! {
     /// Answer to LOCK_BATCH_MQ: the locked queues. The list is written even if it is empty.
     #[derive(Eq)]
-    #[doc(hidden)]
     pub struct LockBatchResponseBody: Fastjson {
         /// The queues now locked by the requesting client.
         lock_ok_mq_set: Vec<MessageQueue> = "lockOKMQSet";

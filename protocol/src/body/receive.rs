@@ -8,7 +8,6 @@ use super::{MessageModel, MessageQueue, body};
 
 body! {
     /// Acknowledges several messages of one queue that were delivered in the same POP response.
-    #[doc(hidden)]
     pub struct BatchAck: Fastjson {
         /// A bitmap of the acknowledged offsets in Base64, lowest bit first. Bit `i` stands for the offset
         /// `start_offset + i`.
@@ -60,7 +59,6 @@ impl BatchAck {
 
 body! {
     /// Request `BATCH_ACK_MESSAGE` (200151).
-    #[doc(hidden)]
     pub struct BatchAckRequest: Fastjson {
         /// The acknowledgements.
         acks: Vec<BatchAck> = "acks";
@@ -71,7 +69,6 @@ body! {
 
 body! {
     /// Request `QUERY_ASSIGNMENT` (400).
-    #[doc(hidden)]
     pub struct QueryAssignmentRequest: Fastjson {
         /// Client id of the group member.
         client_id: String = "clientId";
@@ -88,7 +85,6 @@ body! {
 
 body! {
     /// A queue that is assigned to a group member.
-    #[doc(hidden)]
     pub struct Assignment: Fastjson {
         /// The queue. A queue id of -1 means all queues of that broker.
         message_queue: MessageQueue = "messageQueue";
@@ -99,7 +95,6 @@ body! {
 
 body! {
     /// Answer to `QUERY_ASSIGNMENT` (400).
-    #[doc(hidden)]
     pub struct Assignments: Fastjson, large {
         /// `None` while the broker cannot determine the assignment.
         assignments: Option<Vec<Assignment>> = "messageQueueAssignments";
@@ -108,7 +103,6 @@ body! {
 
 body! {
     /// Request `SET_MESSAGE_REQUEST_MODE` (401).
-    #[doc(hidden)]
     pub struct SetModeRequest: Fastjson {
         /// Consumer group.
         consumer_group: String = "consumerGroup";
@@ -167,7 +161,6 @@ body! {
 
 body! {
     /// Answer to `GET_RECEIVED_QUEUES` (31008).
-    #[doc(hidden)]
     pub struct ReceivedQueues: Standard, large {
         /// The queues, sorted by topic and queue id.
         queues: Vec<ReceivedQueue> = "queues";

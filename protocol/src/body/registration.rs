@@ -8,8 +8,7 @@
 use super::{
     BodyError, DataVersion, Flavour, TopicConfig, TopicConfigWrapper, TopicFilterType, body,
 };
-use crate::json;
-use crate::{CompressionError, CompressionType};
+use crate::{CompressionError, CompressionType, json};
 
 /// Limit of a compressed registration after decompression, in bytes.
 pub const MAX_INFLATED_REGISTRATION: usize = 16 * 1024 * 1024;
@@ -34,7 +33,7 @@ impl RegisterBrokerBody {
         compressed: bool,
         version: i32,
     ) -> Result<Self, BodyError> {
-        let is_legacy = version < crate::version::V3_0_11;
+        let is_legacy = version < crate::wire::version::V3_0_11;
         if body.is_empty() {
             let filter_server_list = if is_legacy { None } else { Some(Vec::new()) };
             return Ok(RegisterBrokerBody {

@@ -63,3 +63,6 @@ body! {
         cluster_addr_table: BTreeMap<String, Vec<String>> = "clusterAddrTable";
     }
 }
+
+/// The broker id of a master in routes. All other ids belong to slaves.
+pub const MASTER_ID: i64 = 0;

@@ -91,7 +91,6 @@ impl ConsumerRunningInfo {
     pub const CONSUMER_START_TIMESTAMP: &'static str = "PROP_CONSUMER_START_TIMESTAMP";
     /// This key marks a consumer in receive (POP) mode. Such a consumer does not report its real consume type, because
     /// the tools of RocketMQ 4.x fail on `CONSUME_POP`.
-    #[doc(hidden)]
     pub const RECEIVES: &'static str = "PROP_RECEIVES";
 }
 

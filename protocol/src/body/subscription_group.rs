@@ -63,7 +63,6 @@ impl SubscriptionGroupConfig {
     ///
     /// Giving up on a message that is received in order lets later ones overtake it, so that takes a limit which
     /// someone has chosen. RocketMQ's tools and files always spell out the default, so only another number is a choice.
-    #[doc(hidden)]
     pub fn retry_limit(&self, is_in_order: bool) -> i32 {
         match self.retry_max_times {
             Self::DEFAULT_RETRIES if is_in_order => Self::UNLIMITED_RETRIES,
@@ -140,7 +139,6 @@ body! {
 
 body! {
     /// Request `UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST` (225).
-    #[doc(hidden)]
     pub struct GroupsToSet: Fastjson, large {
         /// The groups.
         groups: Vec<SubscriptionGroupConfig> = "groupConfigList";

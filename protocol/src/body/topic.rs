@@ -97,7 +97,6 @@ body! {
 
 body! {
     /// Request `UPDATE_AND_CREATE_TOPIC_LIST` (18).
-    #[doc(hidden)]
     pub struct TopicsToSet: Fastjson, large {
         /// The topics, with changes of their attributes.
         topics: Vec<TopicConfig> = "topicConfigList";

@@ -2,8 +2,7 @@
 //! request may carry.
 
 use super::header;
-
-pub use crate::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE, UNIQUE_KEY_QUERY};
+pub use crate::wire::signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE, UNIQUE_KEY_QUERY};
 
 /// Ext field that C++ clients send and sign.
 pub const ONS_CHANNEL: &str = "OnsChannel";

@@ -174,3 +174,14 @@ header! {
         group: &'a str = b"group",
     }
 }
+
+/// In a broker's runtime table: the time of its clock, in ms since 1970.
+pub const CLOCK_STAT: &str = "clockMillis";
+
+/// The prefix of the keys `lostMessages.TOPIC@GROUP`, which count the messages that were removed before the group
+/// consumed them. They appear in a broker's runtime table and in the answer to `GET_CONSUME_STATS`.
+pub const LOST_MESSAGES: &str = "lostMessages.";
+
+/// In `GET_CONSUME_STATS` for an offline group: asks to omit the topics in which the group still has offsets, but to
+/// which its most recent members did not subscribe.
+pub const WITHOUT_DROPPED_FIELD: &str = "withoutDroppedTopics";

@@ -29,3 +29,15 @@ header! {
         length: i64 = b"length",
     }
 }
+
+/// In a `READ_LOG` request: the backup tool reports that the record at the requested offset is damaged. The broker then
+/// checks that record.
+pub const DAMAGED_FIELD: &str = "damaged";
+
+/// In the answer to `BEGIN_BACKUP`: the last part of the returned log range is not confirmed, so a failover may remove
+/// it.
+pub const UNCONFIRMED_FIELD: &str = "unconfirmed";
+
+/// In a `READ_LOG` request: reports that a backup has succeeded. The broker exports the time of this report as a
+/// metric.
+pub const BACKED_UP_FIELD: &str = "backedUp";

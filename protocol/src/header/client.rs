@@ -51,9 +51,24 @@ pub const TRANSACTION_ROLLBACK: i32 = 12;
 
 /// A header field that mini-MQ adds to a request to lock queues: the consumer also takes over the locks of clients that
 /// have left the group. A broker that supports the field echoes it in its answer.
-#[doc(hidden)]
 pub const FROM_FORMER_MEMBERS: &str = "fromFormerMembers";
 /// A header field that mini-MQ adds to the answer to such a request: its topics with `message.type=FIFO`, with commas
 /// between them.
-#[doc(hidden)]
 pub const FIFO_TOPICS: &str = "fifoTopics";
+
+/// In a request for the members of a group: asks the broker to compare the members' subscriptions to this topic,
+/// instead of listing the members. The answer has [`MISMATCH_FIELD`] if the subscriptions differ.
+pub const COMPARE_FIELD: &str = "compareTopic";
+
+/// The answer field that holds a [`Mismatch`].
+pub const MISMATCH_FIELD: &str = "mismatch";
+
+crate::body::wire_enum! {
+    /// How the subscriptions of a group's members to one topic differ.
+    pub enum Mismatch {
+        /// The members subscribe with different expressions.
+        Filters = "filters",
+        /// Some members do not subscribe to the topic.
+        Topics = "topics",
+    }
+}

@@ -50,3 +50,10 @@ header! {
         log_end: i64 = b"logEnd",
     }
 }
+
+/// In a broker's failover heartbeat to the name servers: its heartbeat timeout in ms. A master may be replaced after
+/// that time without a heartbeat, or soon after its connection has closed.
+pub const HEARTBEAT_TIMEOUT_FIELD: &str = "allowedSilence";
+
+/// In a broker's failover heartbeat: the number of name servers to which the broker sends heartbeats.
+pub const NAME_SERVER_COUNT_FIELD: &str = "nameServerCount";

@@ -4,13 +4,11 @@ use super::header;
 
 /// The field with the name server's wall clock (ms), in its answer to the registration of a mini-MQ broker. The broker
 /// checks its own clock against it.
-#[doc(hidden)]
 pub const NAME_SERVER_TIME: &str = "nameServerTime";
 
 header! {
     /// Request `PREVIEW_EXPIRY` (31080): asks how many messages a change of retention would expire. If `topic` is set,
     /// the change is in `attributes`. Otherwise the body has broker settings, formatted as for `UPDATE_BROKER_CONFIG`.
-    #[doc(hidden)]
     #[non_exhaustive]
     pub struct PreviewExpiryRequest<'a> {
         topic: Option<&'a str> = b"topic",
@@ -19,7 +17,6 @@ header! {
     }
 
     /// The answer to `PREVIEW_EXPIRY` (31080).
-    #[doc(hidden)]
     #[non_exhaustive]
     pub struct PreviewExpiryResponse {
         /// How many topics would get a shorter retention time.

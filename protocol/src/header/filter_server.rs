@@ -6,7 +6,6 @@ use super::header;
 /// A header field that mini-MQ adds to pull requests. If it is "true", the filter server must use the filter that was
 /// uploaded on the same connection. Broadcast consumers set it, because members of one group may have different
 /// filters.
-#[doc(hidden)]
 pub const OWN_FILTER: &str = "ownFilter";
 
 header! {

@@ -4,11 +4,11 @@
 //!
 //! The submodules declare these structs with the macro `header!`. A struct has the name of the Java class, without
 //! `Header`. A field is required unless its type is `Option` or its declaration ends in `or DEFAULT`. Strings borrow
-//! from the command, and unknown fields are ignored.
+//! from the command, and unknown fields are ignored. Constants whose names end in `_FIELD` name further ext fields.
 
 use std::borrow::Cow;
 
-use crate::ext_fields::{ExtFields, Text};
+use crate::wire::ext_fields::{ExtFields, Text};
 
 mod access;
 mod admin;
@@ -20,6 +20,7 @@ mod deployed;
 mod election;
 mod expiry;
 mod filter_server;
+pub mod fingerprint;
 pub(crate) mod macros;
 mod name_server;
 mod pull;
@@ -31,7 +32,6 @@ mod sdk;
 mod send;
 mod users;
 
-pub use crate::command::{EncodedFields, FieldName};
 pub use access::*;
 pub use admin::*;
 pub use backup::*;
@@ -42,6 +42,7 @@ pub use deployed::*;
 pub use election::*;
 pub use expiry::*;
 pub use filter_server::*;
+pub(crate) use macros::{header, header_fields};
 pub use name_server::*;
 pub use pull::*;
 pub use quota::*;
@@ -52,7 +53,7 @@ pub use sdk::*;
 pub use send::*;
 pub use users::*;
 
-pub(crate) use macros::{header, header_fields};
+pub use crate::wire::command::{EncodedFields, FieldName};
 
 pub trait Header<'a>: Sized {
     /// Reads the header in one pass over the fields. If a field is repeated, the last one counts.

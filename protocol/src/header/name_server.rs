@@ -21,19 +21,15 @@ pub const REPLACED_MASTER: &str = "replacedMaster";
 pub const TROUBLE: &str = "trouble";
 /// A key prefix in a broker's runtime table, followed by `TOPIC@GROUP`. The value counts the open transactions that the
 /// broker could not check, because no producer of the group could be asked.
-#[doc(hidden)]
 pub const UNASKED_TRANSACTIONS: &str = "unaskedTransactions.";
 /// As [`UNASKED_TRANSACTIONS`], for the transactions that many checks have left undecided.
-#[doc(hidden)]
 pub const UNDECIDED_TRANSACTIONS: &str = "undecidedTransactions.";
 
 /// The key of the mini-MQ version in a broker's runtime table.
-#[doc(hidden)]
 pub const MINIMQ_VERSION: &str = "minimqVersion";
 
 /// An ext field that asks to include broker sets that are down. `GET_BROKER_CLUSTER_INFO` then also lists sets whose
 /// last broker has recently gone. In `GET_ROUTEINFO_BY_TOPIC`, the route also has the topic's queues at such sets.
-#[doc(hidden)]
 pub const WITH_ABSENT_SETS: &str = "withAbsentSets";
 
 header! {
@@ -155,3 +151,7 @@ header! {
         add_topic_count: i32 = b"addTopicCount",
     }
 }
+
+/// In a broker's registration: a fixed address for the master of its broker set. Topic routes give clients this
+/// address, whichever member is currently master.
+pub const MASTER_ADDRESS_FIELD: &str = "masterAddress";

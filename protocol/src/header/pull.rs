@@ -153,3 +153,21 @@ header! {
         offset: i64 = b"offset",
     }
 }
+
+/// In `QUERY_CONSUMER_OFFSET`: if the group has no offset, the consumer will read the topic from its beginning.
+pub const FROM_BEGINNING_FIELD: &str = "fromBeginning";
+
+/// In `UPDATE_CONSUMER_OFFSET`: an operator has chosen this offset, and the group's consumers must continue from it.
+pub const SEEK_FIELD: &str = "seek";
+
+/// In `RESET_CONSUMER_CLIENT_OFFSET`: the broker's time in ms. No message below the new offsets is younger, unless the
+/// queue has been replaced since.
+pub const SEEK_TIME_FIELD: &str = "seekTime";
+
+/// In `UPDATE_CONSUMER_OFFSET`: the offset comes from a consumer, not from an operator, so it may be outdated.
+pub const BY_CONSUMER_FIELD: &str = "byConsumer";
+
+/// In `QUERY_CONSUMER_OFFSET` from another broker set: the group is new at the sending set, and its start position
+/// there is the time this many ms ago. If the group is new at the receiving set too, it starts there at the same time.
+/// The value is an age so that the two clocks need not agree.
+pub const STARTED_MS_AGO_FIELD: &str = "startedMillisAgo";

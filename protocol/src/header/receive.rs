@@ -14,10 +14,8 @@ pub const POLLING_TIMEOUT: i32 = 210;
 pub const MOST_RECEIVED: i32 = 32;
 /// An ext field of `POP_MESSAGE`, mini-MQ only: how many messages the consumer takes, up to [`MOST_FETCHED_AHEAD`]. It
 /// overrides `maxMsgNums`, which other brokers refuse beyond [`MOST_RECEIVED`].
-#[doc(hidden)]
 pub const FETCH_AHEAD: &str = "fetchAhead";
 /// The limit of [`FETCH_AHEAD`].
-#[doc(hidden)]
 pub const MOST_FETCHED_AHEAD: i32 = 256;
 /// The longest time for which a request hides a message: 12 hours, as in RocketMQ's proxy.
 pub const LONGEST_INVISIBLE_MS: i64 = 12 * 3_600_000;
@@ -26,18 +24,14 @@ pub const LONGEST_INVISIBLE_MS: i64 = 12 * 3_600_000;
 pub const STALE: &str = "stale";
 /// An ext field of `POP_MESSAGE`, mini-MQ only: the broker validates the request and stores the start offsets of a new
 /// group, but delivers no message.
-#[doc(hidden)]
 pub const BEGIN_ONLY: &str = "beginOnly";
 /// An ext field of `POP_MESSAGE`, mini-MQ only: the consumer may have messages from other requests, so it announces
 /// when it begins a [`TRIAL`].
-#[doc(hidden)]
 pub const ANNOUNCES_TRIALS: &str = "announcesTrials";
 /// An ext field of the answer to a request with [`ANNOUNCES_TRIALS`]: its only message may have killed a consumer. The
 /// consumer must work on nothing else beside it, and first send the outcome [`BEGIN_TRIAL`].
-#[doc(hidden)]
 pub const TRIAL: &str = "trial";
 /// The outcome of `CHANGE_MESSAGE_INVISIBLETIME` that announces a [`TRIAL`]. It leaves the invisible time as it is.
-#[doc(hidden)]
 pub const BEGIN_TRIAL: &str = "beginTrial";
 
 header! {
@@ -169,3 +163,14 @@ impl fmt::Display for ReceiptHandle<'_> {
         )
     }
 }
+
+/// In a POP request: the maximum offset of each queue when the consumer started, comma-separated in the order of the
+/// queue ids. A new group that consumes only new messages starts at these offsets.
+pub const QUEUE_ENDS_FIELD: &str = "queueEnds";
+
+/// In a POP request: a new group starts at the first message that was stored at or after this time, in ms since 1970.
+pub const START_TIME_FIELD: &str = "startTime";
+
+/// In a POP request or in `QUERY_CONSUMER_OFFSET`: a new group starts at the end even if the topic is young. Without
+/// this field, RocketMQ's rule gives the group all messages of a topic that is still wholly in memory.
+pub const STRICT_END_FIELD: &str = "strictEnd";

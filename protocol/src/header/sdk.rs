@@ -12,27 +12,21 @@ pub const SDK_PEER: &str = "sdkPeer";
 pub const WATCH_RIGHTS: &str = "watchRightsMillis";
 /// A heartbeat or a receive with this ext field creates no group, and is refused with `SUBSCRIPTION_GROUP_NOT_EXIST` if
 /// its group is missing. The proxy can then have the group's settings copied from another broker set.
-#[doc(hidden)]
 pub const EXISTING_GROUP: &str = "existingGroup";
 /// Request `DESCRIBE_FOR_SDK` (31040) with this ext field creates nothing. The body of its answer has the group's
 /// settings. A broker that lacks the group sends this request to other brokers.
-#[doc(hidden)]
 pub const GROUP_SETTINGS: &str = "groupSettings";
 /// The ext field with the broker's `maxMessageSize`, in the answer to request `DESCRIBE_FOR_SDK` (31040).
-#[doc(hidden)]
 pub const LARGEST_BODY: &str = "maxMessageSize";
 /// The ext field with the SDK client's id. The broker keeps the client's received messages invisible for as long as the
 /// client makes calls through any proxy.
-#[doc(hidden)]
 pub const SDK_CLIENT: &str = "sdkClient";
 /// A `CHANGE_MESSAGE_INVISIBLETIME` request with this ext field changes no invisible time. It confirms that a batch of
 /// received messages has reached the client, and names the batch's first message. Without this confirmation, the broker
 /// would deliver the batch again.
-#[doc(hidden)]
 pub const SDK_PASSED_ON: &str = "sdkPassedOn";
 /// Marks the heartbeat of a client that has no Telemetry stream (the gRPC stream for requests to the client) at this
 /// proxy. The broker then cannot send requests to that client.
-#[doc(hidden)]
 pub const SDK_WITHOUT_STREAM: &str = "sdkWithoutStream";
 
 /// The address of the SDK client for which a proxy makes this request. `None` if the request is not proxied.
@@ -88,3 +82,12 @@ header! {
         pauses: Option<&'a str> = b"pauses",
     }
 }
+
+/// Marks a `DESCRIBE_FOR_SDK` request that a proxy sends only to test whether the broker is alive. Any answer, even an
+/// error, counts as alive.
+pub const PROBE_FIELD: &str = "probe";
+
+/// In the answer to `DESCRIBE_FOR_SDK`: the bytes up to which the client may enlarge the topic's batches of its own
+/// accord. It is missing if a quota limits the rate of the client's sends. A broker that sets it also reads
+/// [`BORN_TIMES_FIELD`].
+pub const LARGE_BATCH_FIELD: &str = "largeBatchBytes";

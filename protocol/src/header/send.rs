@@ -2,8 +2,9 @@
 
 use super::{EncodedFields, FieldSink, Header, HeaderError, header, header_fields};
 use crate::code::request;
-use crate::ext_fields::ExtFields;
-use crate::properties::{self, PropertiesBuf};
+use crate::message::properties;
+use crate::message::properties::PropertiesBuf;
+use crate::wire::ext_fields::ExtFields;
 
 header! {
     /// The header of a send. `SEND_MESSAGE` (10) and `SEND_REPLY_MESSAGE` (324) use the field names below.
@@ -277,6 +278,9 @@ impl<'a> Header<'a> for SendMessageFilled<'a> {
         sink.put_encoded(&self.template.trailing);
     }
 }
+
+/// In a batch send: the born time of each message in ms, comma-separated. Without it, all have that of the header.
+pub const BORN_TIMES_FIELD: &str = "bornTimes";
 
 #[cfg(test)]
 mod tests {

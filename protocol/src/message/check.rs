@@ -3,7 +3,7 @@
 use super::checksum::ChecksumStatus;
 use super::layout::{Layout, MessageError};
 use super::{MessageView, RecordRef};
-use crate::properties::Soundness;
+use crate::message::properties::Soundness;
 
 /// Whether [`check`] verifies checksums, for which it must read the body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,7 +117,7 @@ pub fn check(bytes: &[u8], verify_body: VerifyBody) -> Verdict<'_> {
 fn body_damage(record: &RecordRef<'_>) -> Option<Damage> {
     (!record.body_crc_holds()).then(|| Damage::BodyCrc {
         stored: record.body_crc(),
-        computed: crate::crc::body_crc(record.body()),
+        computed: crate::message::crc::body_crc(record.body()),
     })
 }
 

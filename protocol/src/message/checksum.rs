@@ -12,9 +12,9 @@ use crc32fast::Hasher;
 
 use super::layout::body_at;
 use super::{EncodeError, RecordFields, RecordRef};
-use crate::crc::{BodyHash, CRC_MASK};
+use crate::message::crc::{BodyHash, CRC_MASK};
+use crate::message::properties::{MAX_PROPERTIES_LEN, PAIR_SEPARATOR, joined_len, name};
 use crate::name::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_CHECK_MAX_TIME_TOPIC, TRANS_HALF_TOPIC};
-use crate::properties::{MAX_PROPERTIES_LEN, PAIR_SEPARATOR, joined_len, name};
 
 /// Bytes of a seal, without the separators before it.
 pub const SEAL_LEN: usize = 20;

@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use bytes::Bytes;
 
 use super::layout::{BORN_HOST_AT, MAGIC_V1, MAX_TOPIC_LEN, MIN_RECORD_LEN, body_at};
-use crate::properties::{MAX_PROPERTIES_LEN, PAIR_SEPARATOR, joined_len, needs_separator};
-use crate::sys_flag::message::{BORN_HOST_V6, STORE_HOST_V6};
+use crate::message::properties::{MAX_PROPERTIES_LEN, PAIR_SEPARATOR, joined_len, needs_separator};
+use crate::message::sys_flag::message::{BORN_HOST_V6, STORE_HOST_V6};
 
 /// The length of a record's head (everything before the body), if both hosts have IPv6 addresses.
 const MAX_HEAD_LEN: usize = body_at(BORN_HOST_V6 | STORE_HOST_V6);
@@ -36,7 +36,7 @@ pub struct RecordFields<'a> {
     pub reconsume_times: i32,
     /// For commit and rollback records, the commit-log offset of the half message; otherwise 0.
     pub prepared_transaction_offset: i64,
-    /// Checksum of `body`, see [`crate::crc::body_crc`]. The caller computes it in advance, before it takes a lock.
+    /// Checksum of `body`, see [`crate::message::crc::body_crc`]. The caller computes it in advance, before it takes a lock.
     pub body_crc: i32,
     /// Body as it is to be stored.
     pub body: &'a [u8],

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::sys_flag::message::{BORN_HOST_V6, STORE_HOST_V6};
+use crate::message::sys_flag::message::{BORN_HOST_V6, STORE_HOST_V6};
 
 /// Magic of a record whose topic has a length field of one byte. 4.x reads and writes these.
 pub const MAGIC_V1: i32 = 0xDAA3_20A7_u32.cast_signed();

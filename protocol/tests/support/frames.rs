@@ -1,7 +1,8 @@
 //! The recorded frames.
 
 use bytes::Bytes;
-use minimq_protocol::{Command, frame};
+use minimq_protocol::Command;
+use minimq_protocol::wire::frame;
 use serde_json::{Map, Value};
 
 use super::{frame_index, golden};

@@ -11,7 +11,8 @@ use futures_util::TryFutureExt;
 use futures_util::future::Either;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{POLLING_TIMEOUT, SDK_CLIENT, SDK_WITHOUT_STREAM, SdkCaller};
-use minimq_protocol::{Command, SerializeType, version};
+use minimq_protocol::wire::version;
+use minimq_protocol::{Command, SerializeType};
 use minimq_remoting::CallError;
 use tokio::time::{Instant, sleep, timeout_at};
 

@@ -15,19 +15,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use minimq_common::byte_count::Charge;
 use minimq_common::clock::Clock;
-use minimq_common::internal::Charge;
 use minimq_protocol::body::{
     ClientVersions, ConsumeFromWhere, ConsumerData, HeartbeatData, MessageModel, ProducerData,
     SubscriptionData,
 };
 use minimq_protocol::code::request;
+use minimq_protocol::filter::subscription::{ALL, TYPE_SQL92, TYPE_TAG};
 use minimq_protocol::header::{
     DescribeForSdkRequest, DescribeForSdkResponse, EXISTING_GROUP, LARGEST_BODY,
     UnregisterClientRequest,
 };
-use minimq_protocol::internal::dedup::WINDOW_FIELD;
-use minimq_protocol::subscription::{ALL, TYPE_SQL92, TYPE_TAG};
+use minimq_protocol::message::dedup::WINDOW_FIELD;
 use minimq_protocol::{Command, name};
 use tokio::time::timeout;
 

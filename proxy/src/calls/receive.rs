@@ -20,15 +20,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use minimq_protocol::code::{request, response};
+use minimq_protocol::filter::subscription::{TYPE_TAG, TagExpression};
 use minimq_protocol::header::{
     FETCH_AHEAD, LAST_ERROR, LONGEST_INVISIBLE_MS, MOST_RECEIVED, POLLING_TIMEOUT,
-    PopMessageRequest, PopMessageResponse, ReceiptHandle,
+    PopMessageRequest, PopMessageResponse, ReceiptHandle, START_TIME_FIELD, STRICT_END_FIELD,
 };
-use minimq_protocol::internal::{START_TIME_FIELD, STRICT_END_FIELD};
+use minimq_protocol::message::properties::name as property;
 use minimq_protocol::message::split_records;
-use minimq_protocol::properties::name as property;
 use minimq_protocol::refusal::RefusalKind;
-use minimq_protocol::subscription::{TYPE_TAG, TagExpression};
 use minimq_protocol::{Command, Language, MessageView, name};
 use prost::Message as _;
 use tokio::sync::OwnedSemaphorePermit;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use minimq_protocol::batch::BatchRecord;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
     self, SendMessageRequestV2, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK,
 };
-use minimq_protocol::internal::dedup::{DEDUP_ID, Placement, SendAnswer, SentId, home_set};
-use minimq_protocol::internal::message_group;
-use minimq_protocol::timer::RecallHandle;
+use minimq_protocol::message::batch::BatchRecord;
+use minimq_protocol::message::dedup::{DEDUP_ID, Placement, SendAnswer, SentId, home_set};
+use minimq_protocol::message::group;
+use minimq_protocol::message::timer::RecallHandle;
 use minimq_protocol::{Command, Language, OffsetId};
 
 use crate::calls::call::Call;
@@ -21,13 +21,12 @@ use crate::upstream::routes::{Broker, Route};
 use crate::wire::memory::RequestCharge;
 use crate::wire::message::{self, ValidatedMessage};
 use crate::wire::requests::{decode, fields};
-use crate::wire::resource;
 use crate::wire::status::{Refusal, Result, Retry, code, ok, success};
 use crate::wire::transaction_id::TransactionId;
 use crate::wire::{
     COMMIT, EndTransactionRequest, Message, Outcome, ROLLBACK, RecallMessageRequest,
     RecallMessageResponse, SOURCE_CHECK, SendMessageRequest, SendMessageResponse, SendResult,
-    message_type,
+    message_type, resource,
 };
 
 pub(crate) const MAX_BATCH_MESSAGES: usize = 4096;
@@ -455,7 +454,7 @@ fn select_queue<'r>(
 /// would break the order.
 fn queue_of_message_group<'r>(route: &'r Route, group: &str) -> Option<(&'r Broker, i32)> {
     select_queue(route.brokers.iter(), |count| {
-        message_group::queue_index(group, count)
+        group::queue_index(group, count)
     })
 }
 

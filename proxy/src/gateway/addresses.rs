@@ -1,10 +1,9 @@
 //! Finds the internal address that the gateway must dial for a client. Also rewrites the name servers' answers, so that
 //! clients see each broker set only under its *advertised* address, which leads to that set's gateways.
 
-use minimq_protocol::body::{BrokerData, ClusterInfo, TopicList, TopicRouteData};
+use minimq_protocol::body::{BrokerData, ClusterInfo, MASTER_ID, TopicList, TopicRouteData};
 use minimq_protocol::code::request;
-use minimq_protocol::internal::MASTER_ID;
-use minimq_protocol::internal::gateway::{SetTopology, Topology};
+use minimq_protocol::gateway::{SetTopology, Topology};
 
 use crate::gateway::request::Refusal;
 

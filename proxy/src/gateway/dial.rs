@@ -5,10 +5,11 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::gateway::{CERTIFIED_FIELD, CLIENT_FIELD};
-use minimq_protocol::{Command, frame};
-use minimq_remoting::internal::{FrameStream, local_address};
+use minimq_protocol::gateway::{CERTIFIED_FIELD, CLIENT_FIELD};
+use minimq_protocol::wire::frame;
+use minimq_remoting::{FrameStream, local_address};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 

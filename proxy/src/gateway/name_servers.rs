@@ -8,11 +8,12 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
+use minimq_protocol::Command;
 use minimq_protocol::code::response;
-use minimq_protocol::internal::gateway::{GATEWAY_FIELD, KNOWS_GATEWAYS_FIELD};
-use minimq_protocol::internal::request_traits::Trait;
-use minimq_protocol::{Command, frame};
-use minimq_remoting::internal::FrameQueue;
+use minimq_protocol::code::traits::Trait;
+use minimq_protocol::gateway::{GATEWAY_FIELD, KNOWS_GATEWAYS_FIELD};
+use minimq_protocol::wire::frame;
+use minimq_remoting::FrameQueue;
 use tokio::time::timeout;
 
 use crate::gateway::addresses::Addresses;

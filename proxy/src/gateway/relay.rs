@@ -12,11 +12,12 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use minimq_protocol::code::traits::Trait;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::gateway::SERVER_FIELD;
-use minimq_protocol::internal::request_traits::Trait;
-use minimq_protocol::{Command, FrameError, frame};
-use minimq_remoting::internal::FrameStream;
+use minimq_protocol::gateway::SERVER_FIELD;
+use minimq_protocol::wire::frame;
+use minimq_protocol::{Command, FrameError};
+use minimq_remoting::FrameStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::gateway::addresses::Target;

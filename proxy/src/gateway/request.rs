@@ -1,14 +1,15 @@
 //! Classifies a client's frames. Each request goes to the master, a filter server or the name servers, or is refused.
 
 use bytes::Bytes;
+use minimq_protocol::code::traits::{Trait, untruncated_code};
 use minimq_protocol::code::{request, response};
-use minimq_protocol::command::UsualSend;
+use minimq_protocol::gateway::CLIENT_ADDRESS_FIELD;
 use minimq_protocol::header::{PullMessageRequest, SDK_PEER};
-use minimq_protocol::internal::gateway::CLIENT_ADDRESS_FIELD;
-use minimq_protocol::internal::request_traits::{Trait, untruncated_code};
+use minimq_protocol::message::sys_flag::pull as pull_flag;
 use minimq_protocol::refusal::{self, FORWARDED, RefusalKind};
-use minimq_protocol::sys_flag::pull as pull_flag;
-use minimq_protocol::{Command, FrameError, RequestId, frame};
+use minimq_protocol::wire::command::UsualSend;
+use minimq_protocol::wire::frame;
+use minimq_protocol::{Command, FrameError, RequestId};
 
 /// The header fields with which a server acts on behalf of a client. A client must not send these fields, because a
 /// broker might trust them in a request from the gateway's address.

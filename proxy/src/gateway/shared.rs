@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use minimq_protocol::internal::gateway::Topology;
-use minimq_remoting::internal::{Dialer, FrameBudget, FrameQueue};
-use minimq_remoting::{Client, ClientConfig, TlsError, is_due};
+use minimq_protocol::gateway::Topology;
+use minimq_remoting::{Client, ClientConfig, Dialer, FrameBudget, FrameQueue, TlsError, is_due};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

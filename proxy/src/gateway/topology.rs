@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::gateway::Topology;
+use minimq_protocol::gateway::Topology;
 use minimq_remoting::Client;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};

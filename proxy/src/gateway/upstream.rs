@@ -14,8 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use minimq_protocol::frame;
-use minimq_remoting::internal::FrameQueue;
+use minimq_protocol::wire::frame;
+use minimq_remoting::FrameQueue;
 use tokio::time::{Sleep, sleep, timeout};
 
 use crate::gateway::addresses::{Addresses, Target};

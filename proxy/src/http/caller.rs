@@ -12,7 +12,7 @@ use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use minimq_common::clock::Clock;
 use minimq_protocol::Language;
-use minimq_protocol::internal::sign_date;
+use minimq_protocol::wire::signature::sign_date;
 use tokio::time::Instant;
 
 use crate::calls::call::Call;

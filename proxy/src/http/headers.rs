@@ -2,7 +2,7 @@
 
 use http::header::CONNECTION;
 use http::{HeaderMap, HeaderName};
-use minimq_protocol::internal::dedup::DEDUP_ID;
+use minimq_protocol::message::dedup::DEDUP_ID;
 use percent_encoding::percent_decode_str;
 
 use crate::http::error::{Error, Result};

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use minimq_protocol::internal::parse_duration;
+use minimq_protocol::text::parse_duration;
 use percent_encoding::percent_decode_str;
 
 use crate::http::error::{Error, Result};

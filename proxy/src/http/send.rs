@@ -12,8 +12,8 @@ use http::HeaderMap;
 use hyper::body::Incoming;
 use jiff::tz::TimeZone;
 use minimq_common::clock::Clock;
-use minimq_protocol::internal::dedup::DEDUP_ID;
-use minimq_protocol::unique_key::UniqueKeyGenerator;
+use minimq_protocol::message::dedup::DEDUP_ID;
+use minimq_protocol::message::unique_key::UniqueKeyGenerator;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 

@@ -6,7 +6,7 @@ use hyper::body::Incoming;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::GetGroupBacklogRequest;
-use minimq_protocol::internal::lag::GroupBacklog;
+use minimq_protocol::report::lag::GroupBacklog;
 use serde::Serialize;
 
 use crate::calls::call::Call;

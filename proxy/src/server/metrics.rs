@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use minimq_common::monitoring::{Monitored, Series, Trouble};
-use minimq_protocol::internal::health::{Impact, ProblemKind, ProblemList};
+use minimq_protocol::report::health::{Impact, ProblemKind, ProblemList};
 
 use crate::transport::port::ProxyState;
 

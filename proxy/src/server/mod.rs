@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use minimq_common::config::{Config, Invalid};
 use minimq_common::monitoring::{Monitored, Monitoring, Node};
-use minimq_protocol::internal::health::DismissalCause;
-use minimq_remoting::internal::{Dialer, Listener};
-use minimq_remoting::{Client, ClientConfig, NoServerRequests, TlsError, grpc_client, listen};
+use minimq_protocol::report::health::DismissalCause;
+use minimq_remoting::{
+    Client, ClientConfig, Dialer, Listener, NoServerRequests, TlsError, grpc_client, listen,
+};
 use tokio_util::task::TaskTracker;
 
 use crate::calls::context::Context;
@@ -66,10 +67,14 @@ impl Proxy {
     /// # Errors
     /// Returns a [`StartError`] if the proxy cannot start. Unreachable name servers do not prevent the start.
     pub fn start(config: &Config<ProxyConfig>) -> Result<Running, StartError> {
-        Self::start_with(config, Timings::default(), &Host::default())
+        Self::start_embedded(config, Timings::default(), &Host::default())
     }
 
-    pub(crate) fn start_with(
+    /// Starts a proxy inside another program, which provides the hooks in `host`.
+    ///
+    /// # Errors
+    /// Returns a [`StartError`] if the proxy cannot start.
+    pub fn start_embedded(
         config: &Config<ProxyConfig>,
         timings: Timings,
         host: &Host,
@@ -101,7 +106,7 @@ impl Proxy {
             kind: "proxy",
             id: address.to_string(),
         };
-        let monitoring = Monitoring::start_with(
+        let monitoring = Monitoring::start(
             &settings.monitoring,
             (settings.metrics_port, settings.tls()),
             node,
@@ -167,12 +172,12 @@ impl Running {
     }
 
     /// The proxy's metrics and health, which a broker that embeds the proxy serves together with its own.
-    #[doc(hidden)]
     pub fn monitored(&self) -> Arc<dyn Monitored> {
         Arc::new(metrics::EmbeddedProxy(self.proxy.clone()))
     }
 
-    pub(crate) fn dismiss_clients(&self, cause: Option<DismissalCause>) {
+    /// While there is a cause, the proxy ends its clients' connections.
+    pub fn dismiss_clients(&self, cause: Option<DismissalCause>) {
         self.proxy.gateway.dismissal.set(cause);
     }
 

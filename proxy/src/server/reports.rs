@@ -8,8 +8,7 @@ use futures_util::future::join_all;
 use minimq_protocol::Command;
 use minimq_protocol::body::ProxyReport;
 use minimq_protocol::code::{request, response};
-use minimq_remoting::Client;
-use minimq_remoting::internal::{is_loopback_alias, own_ip_towards};
+use minimq_remoting::{Client, is_loopback_alias, own_ip_towards};
 use tokio::time::sleep;
 
 use crate::transport::port::ProxyState;

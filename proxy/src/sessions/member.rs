@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use minimq_common::byte_count::{ByteCount, Charge};
 use minimq_common::clock::Clock;
-use minimq_common::internal::{ByteCount, Charge};
 use minimq_protocol::Language;
 use minimq_protocol::body::{ConsumeType, ConsumerRunningInfo, SubscriptionData};
 use parking_lot::Mutex;

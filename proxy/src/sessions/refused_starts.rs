@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use minimq_protocol::hash::java_string_hash;
+use minimq_protocol::message::hash::java_string_hash;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -5,8 +5,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use minimq_common::internal::UnidentifiedConnections;
-use minimq_remoting::internal::Listener;
+use minimq_common::unidentified::UnidentifiedConnections;
+use minimq_remoting::Listener;
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::task::TaskTracker;

@@ -6,7 +6,7 @@
 
 use std::io;
 
-use minimq_protocol::internal::health::DismissalCause;
+use minimq_protocol::report::health::DismissalCause;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use minimq_common::monitoring::tls_warning;
-use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
+use minimq_protocol::report::health::{Impact, Problem, ProblemKind};
 use minimq_remoting::tls::Acceptor;
 use minimq_remoting::{TlsError, is_due};
 use parking_lot::Mutex;

@@ -4,8 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use minimq_remoting::internal::{FrameStream, verifies_clients};
-use minimq_remoting::{Stream, is_due};
+use minimq_remoting::{FrameStream, Stream, is_due, verifies_clients};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use minimq_remoting::internal::{Dialer, SharedOutbox};
-use minimq_remoting::{Client, ClientConfig, ClientTls, ServerRequests, TlsError};
+use minimq_remoting::{
+    Client, ClientConfig, ClientTls, Dialer, ServerRequests, SharedOutbox, TlsError,
+};
 use tokio::runtime::Handle;
 
 use crate::config::ProxyConfig;

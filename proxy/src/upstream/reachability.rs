@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::future::{join_all, select_ok};
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
-use minimq_protocol::internal::PROBE_FIELD;
+use minimq_protocol::header::PROBE_FIELD;
 use minimq_remoting::{CallError, Client};
 use parking_lot::Mutex;
 

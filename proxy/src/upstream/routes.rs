@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use minimq_protocol::body::{ClusterInfo, TopicRouteData};
+use minimq_protocol::body::{ClusterInfo, MASTER_ID, TopicRouteData};
+use minimq_protocol::catalog::map::announces_inactive_set;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::WITH_ABSENT_SETS;
-use minimq_protocol::internal::MASTER_ID;
-use minimq_protocol::internal::catalog::map::announces_inactive_set;
 use minimq_protocol::{Command, perm};
 use minimq_remoting::{Client, ClientConfig, ClientTls, TlsError};
 use parking_lot::{Mutex, RwLock};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use minimq_common::internal::{ByteCount, Charge};
+use minimq_common::byte_count::{ByteCount, Charge};
 
 use crate::wire::status::{Refusal, Result, code};
 

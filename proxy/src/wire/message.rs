@@ -7,9 +7,10 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use minimq_common::clock::Clock;
-use minimq_protocol::properties::{PropertiesBuf, name as property, priority_of};
-use minimq_protocol::sys_flag::message as flag;
-use minimq_protocol::{CompressionError, CompressionType, MessageView, hex, name, timer};
+use minimq_protocol::message::properties::{PropertiesBuf, name as property, priority_of};
+use minimq_protocol::message::sys_flag::message as flag;
+use minimq_protocol::message::timer;
+use minimq_protocol::{CompressionError, CompressionType, MessageView, hex, name};
 use sha1::{Digest as _, Sha1};
 
 use crate::wire::memory::RequestCharge;

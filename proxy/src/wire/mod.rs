@@ -3,7 +3,6 @@
 //!
 //! The definitions are simplified without changing the protobuf encoding: an enum is an `i32` with constants, a `oneof`
 //! is a group of optional fields, and a map is a list of pairs.
-#![allow(missing_docs, reason = "the protocol defines the fields")]
 
 pub(crate) mod compression;
 pub(crate) mod headers;

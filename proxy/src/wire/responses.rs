@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use futures_util::stream::{BoxStream, StreamExt};
-use minimq_common::internal::{ByteCount, Charge};
+use minimq_common::byte_count::{ByteCount, Charge};
 use parking_lot::Mutex;
 use prost::Message;
 

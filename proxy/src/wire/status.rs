@@ -10,7 +10,6 @@ use minimq_remoting::{CallError, SendError};
 use crate::wire::{Outcome, Status};
 
 /// The codes that the proxy uses.
-#[allow(missing_docs, reason = "the protocol defines them")]
 pub mod code {
     pub const OK: i32 = 20000;
     pub const MULTIPLE_RESULTS: i32 = 30000;

@@ -93,7 +93,6 @@ impl Connector {
 
 impl ClientTls {
     /// Builds the rustls configuration, for a client that does not use the async runtime.
-    #[doc(hidden)]
     pub fn to_rustls(&self) -> Result<Arc<ClientConfig>, TlsError> {
         build_config(self)
     }

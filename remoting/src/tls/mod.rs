@@ -126,7 +126,6 @@ pub struct ClientTls {
     /// and certificates made for RocketMQ seldom name the host. A certificate of the system's CAs always must.
     pub verify_host: bool,
     /// How the user of this program gives a CA, for the error about an untrusted server.
-    #[doc(hidden)]
     pub remedy: &'static str,
 }
 
@@ -214,7 +213,6 @@ impl ServerTls {
 impl ClientTls {
     /// The settings for a server's outgoing connections, from its `tls.client` keys. The certificate and the trusted
     /// authorities default to those of the `tls.server` keys.
-    #[doc(hidden)]
     pub fn of_server(value: impl Fn(&str) -> Option<String>) -> Self {
         let server = ServerTls::from_keys(&value);
         let mut client = Self::from_keys(|key| match key {
@@ -245,7 +243,6 @@ impl ClientTls {
     }
 
     /// A warning if these settings name a certificate authority, yet accept the certificate of any server.
-    #[doc(hidden)]
     pub fn unchecked_authority(&self) -> Option<&'static str> {
         (self.enable && self.trust_cert_path.is_some() && !self.auth_server).then_some(
             "a trustCertPath names a CA, but tls.client.authServer=false accepts any server: remove that key",

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use minimq_protocol::code::response;
-use minimq_protocol::frame::{self, Check, MAX_FRAME_LEN};
+use minimq_protocol::wire::frame;
+use minimq_protocol::wire::frame::{Check, MAX_FRAME_LEN};
 use minimq_protocol::{Command, NoHeader, RequestId, SerializeType};
 use minimq_remoting::{
     Answers, CloseReason, Connection, Limits, Responder, Server, ServerConfig, ServerHandle,

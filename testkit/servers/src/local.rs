@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_broker::broker::Running;
-use minimq_broker::{Broker, BrokerConfig, Environment};
+use minimq_broker::{Broker, BrokerConfig, Environment, Running};
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_namesrv::{NameServer, NamesrvConfig};
@@ -24,11 +23,11 @@ pub fn name_server_with_heartbeat_timeout(
     heartbeat_timeout: Duration,
 ) -> minimq_namesrv::Running {
     turn::take_double();
-    let embedding = minimq_namesrv::internal::Embedding {
+    let embedding = minimq_namesrv::Embedding {
         heartbeat_timeout_ms: heartbeat_timeout.as_millis().try_into().unwrap(),
         ..Default::default()
     };
-    minimq_namesrv::internal::start(name_server_config(keys), embedding).unwrap()
+    minimq_namesrv::NameServer::start_embedded(name_server_config(keys), embedding).unwrap()
 }
 
 fn name_server_config(keys: &Keys) -> Arc<Config<NamesrvConfig>> {
@@ -73,7 +72,7 @@ impl LocalBroker {
         if let Some(file) = &self.config_file {
             config.store_in(file.clone());
         }
-        let started = Broker::start_in(config, self.environment.clone()).await;
+        let started = Broker::start_in(config, self.environment.clone(), |_| ()).await;
         self.running = Some(started.unwrap());
     }
 

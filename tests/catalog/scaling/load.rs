@@ -1,16 +1,15 @@
 //! Resizes under ordered load, with a killed `mqadmin` and a failover at each step.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use minimq_client::internal::catalog_client;
 use minimq_client::{Client, Filter, Message, OrderedOutcome};
-use minimq_protocol::internal::catalog::content::{Content, Edits};
-use minimq_protocol::internal::catalog::entries::{Resize, TopicEntry};
-use minimq_protocol::internal::catalog::map::Read;
-use minimq_testkit::Ledger;
-use minimq_testkit::Program;
+use minimq_protocol::catalog::content::{Content, Edits};
+use minimq_protocol::catalog::entries::{Resize, TopicEntry};
+use minimq_protocol::catalog::map::Read;
+use minimq_testkit::{Ledger, Program};
 
 use super::{AT_ONCE, WAIT};
 use crate::mqadmin::support::exit;
@@ -99,7 +98,7 @@ fn wait_for_round(counter: &AtomicUsize) -> usize {
 
 /// Leaves the catalog as a command does that is killed right after its first change. That moment is too short to hit.
 async fn pause_to_spread(client: &Client) {
-    let catalog = catalog_client(&client.admin(), "DefaultCluster");
+    let catalog = client.admin().catalog_client("DefaultCluster");
     let mut content = Content::default();
     content.update(catalog.read(&Read::default()).await.unwrap());
     let mut entry: TopicEntry = content.get(TOPIC).unwrap().unwrap();

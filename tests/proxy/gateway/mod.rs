@@ -8,11 +8,13 @@ mod security;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 
+use minimq_protocol::Command;
 use minimq_protocol::code::request::*;
 use minimq_protocol::code::response::*;
+use minimq_protocol::gateway::SERVER_FIELD;
 use minimq_protocol::header::{PullMessageRequest, SendMessageRequest, SendMessageRequestV2};
-use minimq_protocol::internal::gateway::SERVER_FIELD;
-use minimq_protocol::{Command, frame, sys_flag};
+use minimq_protocol::message::sys_flag;
+use minimq_protocol::wire::frame;
 use minimq_testkit::{Keys, Program};
 
 use super::WAIT;

@@ -1,7 +1,7 @@
 //! Which addresses clients learn, and where their requests go.
 
 use minimq_protocol::body::{ClusterInfo, TopicRouteData};
-use minimq_protocol::internal::gateway::{GATEWAY_FIELD, KNOWS_GATEWAYS_FIELD};
+use minimq_protocol::gateway::{GATEWAY_FIELD, KNOWS_GATEWAYS_FIELD};
 
 use super::*;
 use crate::mqadmin::support::{finish, runtime};

@@ -105,7 +105,7 @@ pub(super) fn without_service(clients: &[Told]) -> Vec<(Duration, Duration)> {
 
 #[cfg(test)]
 mod tests {
-    use minimq_protocol::message_id::OffsetId;
+    use minimq_protocol::message::id::OffsetId;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::{BufMut, Bytes};
 use minimq_protocol::message::RecordRef;
-use minimq_protocol::properties::name;
+use minimq_protocol::message::properties::name;
 
 /// Bytes of one table entry: a 32-bit hash and a 32-bit block number.
 pub(super) const KEY_ENTRY_LENGTH: usize = 8;

@@ -18,21 +18,21 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use inventory::Inventory;
+use inventory::StoredTopic;
 use minimq_archive::Segment;
 use minimq_protocol::body::TopicConfig;
-use minimq_store::{PhysicalOffset, StoreError, internal};
+use minimq_store::numbering::next_offsets;
+use minimq_store::padding::pad_log;
+use minimq_store::{PhysicalOffset, StoreError};
+use plan::RestorePlan;
 use tokio::time::Instant;
-
-use crate::base::{Refusal, StartError};
-use crate::config::BrokerConfig;
-use crate::state::{ArchiveEdit, Change, LowWatermark, Ownership};
 
 use super::relist::{overlaps, queue_ends, unlist_edits, widen_ranges};
 use super::{Archiver, write_edits};
-
-pub(crate) use inventory::Inventory;
-use inventory::StoredTopic;
-use plan::RestorePlan;
+use crate::base::{Refusal, StartError};
+use crate::config::BrokerConfig;
+use crate::state::{ArchiveEdit, Change, LowWatermark, Ownership};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The commit log is padded in steps of this many bytes, with a progress report for each.
@@ -105,7 +105,7 @@ impl Archiver {
                 "Extending the log by {} bytes",
                 log_end - self.log.end()
             ));
-            internal::pad_log(&self.store, log_end.min(self.log.end() + PADDING_STEP))?;
+            pad_log(&self.store, log_end.min(self.log.end() + PADDING_STEP))?;
         }
         // Make the store durable before updating the manifests in the archive.
         self.log.journal.snapshot()?;
@@ -125,7 +125,7 @@ impl Archiver {
     /// to make room.
     fn check_disk_space(&self, log_end: i64) -> Result<(), Refusal> {
         let needed = (log_end - self.log.end()).saturating_mul(2);
-        let room = internal::free_log_bytes(&self.store);
+        let room = self.store.free_log_bytes();
         if needed <= room.max(0) {
             return Ok(());
         }
@@ -196,7 +196,9 @@ impl Archiver {
         newest_segment.is_some_and(is_retired)
             && stored.objects.iter().all(|object| {
                 is_retired(object)
-                    || internal::is_topic_deleted(&self.store, topic, PhysicalOffset(object.from))
+                    || self
+                        .store
+                        .is_topic_deleted(topic, PhysicalOffset(object.from))
             })
     }
 
@@ -340,7 +342,7 @@ impl Archiver {
         let topic = &plan.topic;
         let mut writer = self.log.writer()?;
         let mut queues = plan.queues.clone();
-        let local = internal::next_offsets(&self.store, topic).into_iter();
+        let local = next_offsets(&self.store, topic).into_iter();
         widen_ranges(&mut queues, local.map(|(id, next)| (id, next..next)));
         // Record the log range whose messages are now read from the archive. It begins at the start of an earlier
         // restore's range, or else at the topic's last deletion, or else at 0.

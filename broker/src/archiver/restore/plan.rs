@@ -16,8 +16,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use minimq_archive::{Reader, Segment, Topic, TopicManifest};
-use minimq_store::internal::TieredQueue;
 
+use super::Progress;
+use super::inventory::StoredTopic;
 use crate::archiver::losses::regained_by;
 use crate::archiver::relist::{QueueRanges, nonempty_queues, overlaps, widen_ranges};
 use crate::archiver::{
@@ -26,9 +27,6 @@ use crate::archiver::{
 use crate::base::Refusal;
 use crate::log::records::local_log_offset;
 use crate::state::requested_retention_hours;
-
-use super::Progress;
-use super::inventory::StoredTopic;
 
 /// The retention time for a topic whose real one is unknown: a hundred years.
 const FALLBACK_RETENTION_HOURS: i64 = 100 * 365 * 24;
@@ -304,8 +302,11 @@ impl Archiver {
             // They have also diverged if they differ at their last common queue offset: the local message is newer than
             // the archived one, or has another log offset.
             let last_shared = queue.max_offset().min(archived_end) - 1;
-            if let Some(stored_ms) =
-                TieredQueue::of(&self.store, name, id).local_time(last_shared)?
+            if let Some(stored_ms) = self
+                .store
+                .reader()
+                .tiered_queue(name, id)
+                .local_time(last_shared)?
                 && let Ok(Some(block)) = self
                     .read_with_timeout(SHORT_TIMEOUT, reader.block_from(topic, id, last_shared))
                     .await?

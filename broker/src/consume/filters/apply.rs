@@ -6,19 +6,18 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use minimq_protocol::body::FilterAttachment;
-use minimq_protocol::internal::on_error::OnError;
-use minimq_protocol::internal::verdicts::FILTER_FAILED_AT;
+use minimq_protocol::filter::on_error::OnError;
+use minimq_protocol::filter::verdicts::FILTER_FAILED_AT;
 use minimq_protocol::message::MessageView;
 use minimq_protocol::name;
 use tokio::time::Instant;
 
+use super::late_calls::CallOutcome;
+use super::{Evaluation, EvaluationError, Filters, NO_SERVER, Purpose};
 use crate::base::{Refusal, in_thread};
 use crate::consume::retries::Attempts;
 use crate::log::records::original_topic;
 use crate::state::{ActiveAttachment, push_filter_note};
-
-use super::late_calls::CallOutcome;
-use super::{Evaluation, EvaluationError, Filters, NO_SERVER, Purpose};
 
 /// A request that has at least one verdict stops waiting for more once it has run for this long.
 const FILL_TIMEOUT: Duration = Duration::from_millis(500);

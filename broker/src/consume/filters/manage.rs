@@ -5,16 +5,15 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use minimq_protocol::body::{FilterAttachment, FilterVersion};
 use minimq_protocol::code::response;
-use minimq_protocol::internal::sql::WhereExpression;
 use minimq_protocol::name;
 use minimq_protocol::refusal::RefusalKind;
+use minimq_sql::WhereExpression;
 use sha2::{Digest, Sha256};
 
+use super::{Filters, NO_SERVER, capacity};
 use crate::base::Refusal;
 use crate::log::PendingChange;
 use crate::state::{Change, module_changes};
-
-use super::{Filters, NO_SERVER, capacity};
 
 const MIB: i64 = 1 << 20;
 /// Maximum size of a module as uploaded. With its request header it must fit into a frame.

@@ -10,25 +10,24 @@ mod missing;
 
 use std::sync::Arc;
 
+pub(crate) use apply::NoVerdict;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use late_calls::LateCalls;
+pub(crate) use manage::DeploymentPlan;
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_protocol::body::FilterAttachment;
-use minimq_protocol::internal::sql::MismatchReport;
+use minimq_protocol::filter::mismatches::MismatchReport;
 use minimq_protocol::message::MessageView;
 use minimq_store::Store;
+pub(crate) use missing::MissingAttachments;
 
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
 use crate::consume::retries::Retries;
 use crate::log::Log;
 use crate::state::{ActiveAttachment, DeployedFilterTable, TopicTable};
-
-pub(crate) use apply::NoVerdict;
-use late_calls::LateCalls;
-pub(crate) use manage::DeploymentPlan;
-pub(crate) use missing::MissingAttachments;
 
 pub(crate) const NO_SERVER: &str = "no filter server of this release is registered at this broker. Start mqfiltersrv \
     with it as connectWhichBroker, or start `minimq` without `--filter-servers 0`";

@@ -1,7 +1,6 @@
 //! Finds the exact queue offset for a store time. The store's own search returns only the nearest message, as RocketMQ
 //! 4.x does.
 
-use minimq_store::internal::TieredQueue;
 use minimq_store::{QueueOffset, StoreError};
 
 use super::Positions;
@@ -15,7 +14,7 @@ impl Positions {
         time_ms: i64,
     ) -> Result<i64, StoreError> {
         let reader = self.store.reader();
-        let queue = TieredQueue::of(&self.store, topic, queue_id);
+        let queue = self.store.reader().tiered_queue(topic, queue_id);
         // Read the local start before searching the archive, because the log cleaner may meanwhile move the boundary
         // between the local log and the archive.
         let mut low = queue.local().start.max(0);

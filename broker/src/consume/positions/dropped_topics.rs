@@ -7,12 +7,11 @@
 
 use std::collections::HashSet;
 
-use minimq_common::acl::internal::is_retry_or_dlq_topic;
+use minimq_common::acl::is_retry_or_dlq_topic;
 use minimq_protocol::name;
 
-use crate::state::{Change, DroppedTopic, QueueOffsets};
-
 use super::Positions;
+use crate::state::{Change, DroppedTopic, QueueOffsets};
 
 impl Positions {
     /// Whether the group has dropped the topic, according to its connected members, or else to the journal.

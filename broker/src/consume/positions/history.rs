@@ -11,14 +11,13 @@
 //! has already committed in the new history. Otherwise the consumer goes back to the fork point.
 
 use minimq_store::StoreError;
-use minimq_store::internal::{QueueCursor, topic_deleted_at};
-
-use crate::base::may_block;
-use crate::clients::Membership;
-use crate::state::Fork;
+use minimq_store::read::cursor::QueueCursor;
 
 use super::connection::{ConnectionReads, QueueRead};
 use super::{EndRule, GroupQueue, Positions};
+use crate::base::may_block;
+use crate::clients::Membership;
+use crate::state::Fork;
 
 /// Some consumers, such as broadcasting ones, keep their own offsets, so no commit shows which history they have read.
 /// The broker distrusts the offsets on their new connections for this long after a fork. RocketMQ's consumers find a
@@ -135,7 +134,7 @@ impl Positions {
 
     pub(crate) fn history_of(&self, topic: &str) -> History {
         History {
-            deletion: topic_deleted_at(&self.store, topic),
+            deletion: self.store.topic_deleted_at(topic),
             log_fork: (self.log.tables().forks.latest()).map(|fork| fork.log_offset),
         }
     }

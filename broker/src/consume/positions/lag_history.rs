@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use minimq_protocol::MessageView;
-use minimq_protocol::internal::lag::Flow;
+use minimq_protocol::report::lag::Flow;
 
+use super::Positions;
 use crate::base::Mutex;
 use crate::selector::PullFilter;
 use crate::state::QueueOffsets;
-
-use super::Positions;
 
 /// The minimum time between samples. Consumers commit their offsets only every 5 s, so a rate over a short interval
 /// would be meaningless.

@@ -15,14 +15,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use minimq_protocol::internal::LOST_MESSAGES;
+use minimq_protocol::header::LOST_MESSAGES;
 use minimq_protocol::name;
 use minimq_store::{GetResult, GetStatus};
 
+use super::Positions;
 use crate::base::Mutex;
 use crate::selector::PullFilter;
-
-use super::Positions;
 
 #[derive(Clone, Copy, Hash)]
 pub(crate) struct GroupQueue<'q> {

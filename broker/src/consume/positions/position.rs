@@ -2,12 +2,10 @@
 
 use minimq_protocol::body::{ConsumeFromWhere, ReceivedQueue};
 use minimq_protocol::name;
-use minimq_store::internal::TieredQueue;
 use minimq_store::{Blocking, GetRequest, NoFilter, QueueOffset, StoreError};
 
-use crate::state::PendingRun;
-
 use super::{EndRule, GroupQueue, Positions};
+use crate::state::PendingRun;
 
 /// How far back a consumer with `CONSUME_FROM_TIMESTAMP` is assumed to start. Consumers do not send their timestamp to
 /// the broker, so this is the default of `consumeTimestamp` in RocketMQ 4.9.8.
@@ -170,7 +168,7 @@ impl Positions {
     pub(crate) fn start_offset(&self, group: &str, topic: &str, queue_id: i32) -> i64 {
         self.start_at_either_end(group, topic, queue_id)
             .unwrap_or_else(|| {
-                let tiers = TieredQueue::of(&self.store, topic, queue_id);
+                let tiers = self.store.reader().tiered_queue(topic, queue_id);
                 let found = tiers.nearest_local(self.clock.now_ms() - LOOK_BACK_MS);
                 found.unwrap_or_else(|_| tiers.local().start)
             })
@@ -221,7 +219,7 @@ impl Positions {
         {
             return Some(min);
         }
-        match self.clients.from_where(group) {
+        match self.clients.start_of(group) {
             Some(ConsumeFromWhere::ConsumeFromFirstOffset) => Some(min),
             Some(ConsumeFromWhere::ConsumeFromTimestamp) => None,
             _ => Some(reader.max_offset(topic, queue_id).get().max(0)),
@@ -231,7 +229,7 @@ impl Positions {
     /// Whether all the queue's messages, from offset 0 on, are still in memory.
     pub(super) fn is_fully_in_memory(&self, topic: &str, queue_id: i32) -> bool {
         let reader = self.store.reader();
-        let tiers = TieredQueue::of(&self.store, topic, queue_id);
+        let tiers = self.store.reader().tiered_queue(topic, queue_id);
         // If message 0 exists only in the archive, it may be years old, and does not count as being in memory.
         let begins_in_archive =
             || tiers.archived().is_some() && !matches!(tiers.local_time(0), Ok(Some(_)));

@@ -116,7 +116,7 @@ impl Positions {
         let consumer_may_choose = self.default_offset(queue, rule).is_none();
         // An empty queue's end is also its beginning, and a consumer may have looked it up only to report its lag.
         let means_beginning = offset == self.first_offset(topic, queue.queue_id)
-            && self.clients.from_where(group) == Some(ConsumeFromWhere::ConsumeFromFirstOffset);
+            && self.clients.start_of(group) == Some(ConsumeFromWhere::ConsumeFromFirstOffset);
         if consumer_may_choose && lookups.end == Some(offset) && !means_beginning {
             let end_of = |queue_id| {
                 let end = self.store.reader().max_offset(topic, queue_id).get();

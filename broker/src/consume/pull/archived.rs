@@ -6,20 +6,22 @@ use std::sync::atomic::Ordering;
 
 use minimq_protocol::code::response;
 use minimq_remoting::Responder;
-use minimq_store::internal::TieredQueue;
 use minimq_store::{Blocking, ReadError};
 use tokio::time::Instant;
-
-use crate::archive_reads::{ARCHIVE_READ_TIMEOUT, archive_read_error};
-use crate::base::spawn;
 
 use super::Pulls;
 use super::plan::PullPlan;
 use super::read::PullRead;
+use crate::archive_reads::{ARCHIVE_READ_TIMEOUT, archive_read_error};
+use crate::base::spawn;
 
 impl PullPlan {
     pub(super) fn needs_archive(&self, pulls: &Pulls) -> bool {
-        TieredQueue::of(&pulls.store, &self.topic, self.queue_id).needs_archive(self.offset)
+        pulls
+            .store
+            .reader()
+            .tiered_queue(&self.topic, self.queue_id)
+            .needs_archive(self.offset)
     }
 
     pub(super) fn respond_from_archive(self, pulls: &Arc<Pulls>, responder: Responder) {

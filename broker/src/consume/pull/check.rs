@@ -3,14 +3,16 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::body::{MessageModel, SubscriptionGroupConfig};
 use minimq_protocol::code::response;
+use minimq_protocol::filter::subscription::TYPE_SQL92;
 use minimq_protocol::header::PullMessageRequest;
+use minimq_protocol::message::sys_flag::pull as pull_flag;
 use minimq_protocol::name;
-use minimq_protocol::subscription::TYPE_SQL92;
-use minimq_protocol::sys_flag::pull as pull_flag;
 
+use super::Pulls;
+use super::plan::PullPlan;
 use crate::base::Refusal;
 use crate::clients::{CarriedFilter, Reader, check_expression_type, compile_request_filter};
 use crate::config::BrokerConfig;
@@ -18,9 +20,6 @@ use crate::consume::positions::{CommitKind, ConnectionReads, GroupQueue, PullOff
 use crate::metadata::FAQ;
 use crate::selector::PullFilter;
 use crate::statistics::GetCache;
-
-use super::Pulls;
-use super::plan::PullPlan;
 
 pub(crate) struct PullRequest<'r> {
     pub(crate) header: &'r PullMessageRequest<'r>,

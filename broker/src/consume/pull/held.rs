@@ -6,14 +6,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use minimq_remoting::Responder;
+use minimq_sql::Selector;
 use tokio::time::Instant;
 
+use super::plan::PullPlan;
 use crate::base::{HashMap, Mutex};
 use crate::clients::Admission;
 use crate::selector::PullFilter;
-use crate::selector::sql::Selector;
-
-use super::plan::PullPlan;
 
 /// If a queue has grown only by messages that a poll filters out, the poll is answered after this time, so that its
 /// offset advances. So is a poll that has stopped before another member's message, since that member may have left.
@@ -123,7 +122,8 @@ impl HeldPulls {
 
     /// Moves the polls whose SQL selector matches the message to `ready`. Each distinct selector is evaluated once.
     pub(crate) fn take_sql_matches(&self, arrival: &SqlArrival, ready: &mut Vec<LongPoll>) {
-        let properties = minimq_protocol::properties::Properties::from_bytes(&arrival.properties);
+        let properties =
+            minimq_protocol::message::properties::Properties::from_bytes(&arrival.properties);
         let mut results: BTreeMap<*const Selector, bool> = BTreeMap::new();
         self.take_from(&arrival.topic, arrival.queue_id, ready, |poll| {
             let PullFilter::Sql(selector) = &*poll.plan.filter else {

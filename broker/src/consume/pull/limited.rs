@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use minimq_common::acl::internal::Caller;
+use minimq_common::acl::Caller;
 use minimq_protocol::header::PullMessageResponse;
 use minimq_protocol::refusal::{self, RefusalKind};
 use minimq_protocol::{ExtFields, FieldSink, Header, HeaderError};
@@ -21,11 +21,10 @@ use minimq_remoting::Responder;
 use minimq_store::{Blocking, GetResult, GetStatus, QueueOffset};
 use tokio::time::{Instant, sleep_until};
 
-use crate::quota::Exceeded;
-
 use super::Pulls;
 use super::plan::PullPlan;
 use super::read::PullRead;
+use crate::quota::Exceeded;
 
 /// Even a pull that is not a long poll waits up to this long for its quota. Its consumer would otherwise ask again at
 /// once.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{AccessLevel, Right, Rights};
+use minimq_common::acl::{AccessLevel, Right, Rights};
 use minimq_protocol::RequestId;
 use minimq_protocol::code::response;
 use minimq_store::GetStatus;

@@ -9,26 +9,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minimq_protocol::body::{MessageQueue, OffsetMovedEvent};
+use minimq_protocol::body::{MASTER_ID, MessageQueue, OffsetMovedEvent};
 use minimq_protocol::code::response;
 use minimq_protocol::header::PullMessageResponse;
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::message::properties::{PropertiesBuf, name as property};
 use minimq_protocol::message::split_records;
 use minimq_protocol::name;
-use minimq_protocol::properties::{PropertiesBuf, name as property};
 use minimq_remoting::Responder;
 use minimq_store::{Author, Blocking, GetRequest, GetResult, GetStatus, QueueOffset, ReadError};
 use tokio::time::Instant;
 
+use super::Pulls;
+use super::plan::PullPlan;
 use crate::base::{Refusal, in_thread, spawn};
 use crate::config::BrokerConfig;
 use crate::consume::positions::{GroupQueue, History, Redirect};
 use crate::consume::retries::drop_passed_letters;
 use crate::log::records::{append_one, internal_message};
 use crate::selector::PullMatcher;
-
-use super::Pulls;
-use super::plan::PullPlan;
 
 /// How long a pull may keep reading while its filters reject every message.
 pub(super) const SCAN_TIMEOUT: Duration = Duration::from_millis(500);

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use minimq_protocol::body::MASTER_ID;
 use minimq_protocol::code::response;
 use minimq_protocol::header::PullMessageResponse;
-use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::name::TOOLS_CONSUMER_GROUP;
 use minimq_remoting::Responder;
 use minimq_store::GetStatus;

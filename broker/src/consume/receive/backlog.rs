@@ -1,18 +1,17 @@
 //! Counts what a group has not finished in a topic, by the state of each message. Autoscalers ask for that while the
 //! group has no member, and may never have had one.
 
-use minimq_protocol::internal::lag::GroupBacklog;
 use minimq_protocol::name;
-
-use crate::base::Refusal;
-use crate::log::records::message_in_queue;
-use crate::state::{InFlightQueue, MAX_QUEUES};
+use minimq_protocol::report::lag::GroupBacklog;
 
 use super::connection::NO_HOLDER;
 use super::due::{Due, TopicHash};
 use super::read::read_refusal;
 use super::retries::origin_of;
 use super::service::ReceiveService;
+use crate::base::Refusal;
+use crate::log::records::message_in_queue;
+use crate::state::{InFlightQueue, MAX_QUEUES};
 
 /// Only the record of an unread retry names its topic. Those of a queue beyond this number count in each topic.
 const MAX_RETRIES_READ: usize = 1_000;

@@ -4,17 +4,16 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use memchr::memmem::Finder;
+use minimq_protocol::message::properties::PropertiesBuf;
 use minimq_protocol::message::{MessageView, RecordFields};
-use minimq_protocol::properties::PropertiesBuf;
-
-use crate::base::Refusal;
-use crate::state::{Blame, InFlightQueue, PendingRun, Step};
 
 use super::connection::{Consumer, NO_HOLDER};
 use super::due::Due;
 use super::exchange::{ReceiveRequest, ReceivedBatch};
 use super::queue_ref::{PlannedSteps, QueueRef};
 use super::worker_state::GroupWorker;
+use crate::base::Refusal;
+use crate::state::{Blame, InFlightQueue, PendingRun, Step};
 
 /// Apache RocketMQ's clients read the receipt handle from this property. A forwarded message may carry a stale one.
 const HANDLE_PROPERTY: &str = "POP_CK";

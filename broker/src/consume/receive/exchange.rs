@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_remoting::Connection;
 
+use super::sdk_clients::SdkClient;
 use crate::clients::Reader;
 use crate::consume::positions::EndRule;
 use crate::selector::PullFilter;
-
-use super::sdk_clients::SdkClient;
 
 pub(crate) struct ReceiveRequest {
     pub(crate) connection: Connection,

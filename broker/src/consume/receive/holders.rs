@@ -1,12 +1,11 @@
 //! Releases a holder's messages for redelivery when it leaves or dies.
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 
 use super::connection::{Consumer, Holder, NO_HOLDER};
-use crate::state::Step;
-
 use super::queue_ref::PlannedSteps;
 use super::worker_state::GroupWorker;
+use crate::state::Step;
 
 /// A consumer that sends nothing for this long is considered dead.
 const LIVENESS_TIMEOUT_MS: i64 = 60_000;

@@ -4,14 +4,13 @@
 
 use std::cmp::Reverse;
 
-use minimq_protocol::properties::{name as property, priority_of};
+use minimq_protocol::message::properties::{name as property, priority_of};
 use tokio::time::Instant;
-
-use crate::selector::PullFilter;
 
 use super::due::due_retries;
 use super::queue_ref::QueueRef;
 use super::worker_state::GroupWorker;
+use crate::selector::PullFilter;
 
 /// A retry queue is ranked by the most urgent of its next messages. The ranking looks at up to this many new messages,
 /// and as many that are due for redelivery.

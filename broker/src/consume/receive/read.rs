@@ -8,19 +8,16 @@ use std::fmt;
 use std::time::Duration;
 
 use minimq_protocol::message::MessageView;
-use minimq_store::internal::TieredQueue;
 use minimq_store::{Blocking, GetRequest, GetStatus, QueueOffset, ReadError};
 use tokio::time::Instant;
 
+use super::queue_ref::QueueRef;
+use super::worker_state::GroupWorker;
 use crate::archive_reads::{archive_read_error, archive_timeout_error};
 use crate::base::{Refusal, may_block};
 use crate::clients::Contest;
 use crate::consume::retries::drop_passed_letters;
-use crate::selector::PullFilter;
-use crate::selector::PullMatcher;
-
-use super::queue_ref::QueueRef;
-use super::worker_state::GroupWorker;
+use crate::selector::{PullFilter, PullMatcher};
 
 /// The size at which an answer is full.
 pub(super) const MAX_ANSWER_BYTES: usize = 1 << 20;
@@ -67,7 +64,12 @@ impl GroupWorker {
         };
         let result = match get(Blocking::Refused) {
             Err(ReadError::WouldBlock)
-                if TieredQueue::of(&self.service.store, topic, queue_id).needs_archive(offset) =>
+                if self
+                    .service
+                    .store
+                    .reader()
+                    .tiered_queue(topic, queue_id)
+                    .needs_archive(offset) =>
             {
                 let is_within_timeout = self.archive_loads.lock().record_attempt((id, offset));
                 if is_within_timeout {

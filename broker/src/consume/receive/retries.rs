@@ -5,20 +5,19 @@
 //! All workers of a group share one record of their progress in the retry topic, so the group has an ordinary offset
 //! there and can switch back to pull mode.
 
-use minimq_common::acl::internal::{AccessLevel, Rights};
+use minimq_common::acl::{AccessLevel, Rights};
 use minimq_protocol::message::MessageView;
-use minimq_protocol::properties::{Properties, name as property};
+use minimq_protocol::message::properties::{Properties, name as property};
 use minimq_protocol::{name, perm};
-
-use crate::base::{Refusal, may_block};
-use crate::config::RequestMode;
-use crate::log::records::message_in_queue;
-use crate::state::{MAX_QUEUES, QueueOffsets, Step, step_changes};
 
 use super::due::TopicHash;
 use super::queue_ref::QueueRef;
 use super::service::ReceiveService;
 use super::worker_state::GroupWorker;
+use crate::base::{Refusal, may_block};
+use crate::config::RequestMode;
+use crate::log::records::message_in_queue;
+use crate::state::{MAX_QUEUES, QueueOffsets, Step, step_changes};
 
 /// The original topic of a message in a retry topic. `None` if the message names no topic, or only the group's own
 /// retry or dead-letter topic. Any request of the group may get such a message.

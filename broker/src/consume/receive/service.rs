@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
-use minimq_protocol::delay_level::DelayLevels;
+use minimq_protocol::message::delay_level::DelayLevels;
 use minimq_store::Store;
 use tokio_util::sync::CancellationToken;
 

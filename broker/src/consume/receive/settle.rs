@@ -10,16 +10,15 @@
 use std::collections::HashMap;
 
 use minimq_protocol::body::SubscriptionGroupConfig;
-use minimq_protocol::delay_level::DelayLevels;
+use minimq_protocol::message::delay_level::DelayLevels;
 
 use super::connection::NO_HOLDER;
+use super::queue_ref::{PlannedSteps, QueueRef};
 use super::settlement::{DeliveryHandle, RenewedTimes, SettleJob, SettleResult, Settlement};
+use super::worker_state::GroupWorker;
 use crate::base::{Refusal, may_block};
 use crate::consume::retries::Attempts;
 use crate::state::{Blame, PendingRun, ReceiptStatus, Step};
-
-use super::queue_ref::{PlannedSteps, QueueRef};
-use super::worker_state::GroupWorker;
 
 /// The delay before another try if a dead letter cannot be stored.
 const DEAD_LETTER_RETRY_MS: i64 = 30_000;

@@ -3,18 +3,17 @@
 
 use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::code::response;
-use minimq_protocol::internal::attributes::PRIORITY_FACTOR;
+use minimq_protocol::settings::attributes::PRIORITY_FACTOR;
 use tokio::time::Instant;
-
-use crate::base::Refusal;
-use crate::consume::filters::NoVerdict;
-use crate::quota::Grant;
-use crate::state::MAX_QUEUES;
 
 use super::exchange::{ReceiveRequest, ReceivedBatch};
 use super::queue_ref::QueueRef;
 use super::search::{Search, SearchLimits, SearchOutcome};
 use super::worker_state::GroupWorker;
+use crate::base::Refusal;
+use crate::consume::filters::NoVerdict;
+use crate::quota::Grant;
+use crate::state::MAX_QUEUES;
 
 pub(super) enum TakeOutcome {
     Messages(ReceivedBatch),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use minimq_common::acl::internal::{AccessLevel, Caller, Right};
+use minimq_common::acl::{AccessLevel, Caller, Right};
 use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{POLLING_FULL, POLLING_TIMEOUT};
@@ -18,22 +18,21 @@ use minimq_protocol::refusal::RefusalKind;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::mailbox::{Job, Mailbox, Reply, Waiter, WaiterCountGuard};
-use super::worker_state::GroupWorker;
-use crate::base::{HashMap, Mutex, Refusal, spawn};
-use crate::log::Durability;
-use crate::state::{MAX_QUEUES, step_changes};
-use crate::statistics::GetCache;
-
 use super::connection::Consumer;
 use super::due::TopicHash;
 use super::exchange::{ReceiveRequest, ReceivedBatch};
 use super::holders::Departure;
+use super::mailbox::{Job, Mailbox, Reply, Waiter, WaiterCountGuard};
 use super::queue_ref::PlannedSteps;
 use super::recent_answers::{Answer, RecentAnswers};
 use super::service::ReceiveService;
 use super::settlement::{DeliveryHandle, SettleReceiver, Settlement};
 use super::take::{Round, TakeOutcome};
+use super::worker_state::GroupWorker;
+use crate::base::{HashMap, Mutex, Refusal, spawn};
+use crate::log::Durability;
+use crate::state::{MAX_QUEUES, step_changes};
+use crate::statistics::GetCache;
 
 /// How often a worker checks for changes that send no notification: closed connections, new queues, and a change of the
 /// broker's role or of the clock.

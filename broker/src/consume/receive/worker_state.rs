@@ -3,21 +3,20 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use tokio::time::Instant;
-
-use super::mailbox::{Mailbox, Waiter};
-use crate::base::{HashMap, Mutex};
-use crate::state::InFlightQueue;
-use crate::statistics::GetCache;
 
 use super::archive_loads::ArchiveLoads;
 use super::connection::Holder;
 use super::directory::Directory;
 use super::due::TopicHash;
+use super::mailbox::{Mailbox, Waiter};
 use super::queue_ref::QueueRef;
 use super::recent_answers::RecentAnswers;
 use super::service::ReceiveService;
+use crate::base::{HashMap, Mutex};
+use crate::state::InFlightQueue;
+use crate::statistics::GetCache;
 
 /// A trial whose consumer gets no other message.
 pub(super) struct ExclusiveTrial {

@@ -13,19 +13,18 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-use minimq_common::acl::internal::{AccessLevel, Rights};
+use minimq_common::acl::{AccessLevel, Rights};
 use minimq_journal::LETTER_MOVER_GROUP;
 use minimq_protocol::body::{ConsumeType, MessageModel};
 use minimq_protocol::header::{HandleDeadLettersRequest, MOST_REPLAYED, ranges_of};
 use minimq_protocol::name;
 
+use super::send_back::{Attempts, SendBack};
+use super::{LETTER_QUEUE_ID, Retries};
 use crate::base::Refusal;
 use crate::log::PendingChange;
 use crate::log::records::{log_offset, message_in_queue};
 use crate::state::{Change, HANDLED_GROUP, QueueOffsets, Ranges, offset_changes};
-
-use super::send_back::{Attempts, SendBack};
-use super::{LETTER_QUEUE_ID, Retries};
 
 /// The key of the *anchor*, the log offset of the last handled letter. A queue whose messages have all expired may
 /// restart at offset 0, and the old ranges would then hide its new letters. The anchor then no longer matches, which

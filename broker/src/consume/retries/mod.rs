@@ -9,10 +9,14 @@ mod send_back;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+pub(crate) use letter_mover::LetterMover;
+pub(crate) use letter_readers::drop_passed_letters;
 use minimq_common::config::Config;
 use minimq_journal::LETTER_QUEUE_ID;
-use minimq_protocol::delay_level::DelayLevels;
+use minimq_protocol::message::delay_level::DelayLevels;
 use minimq_store::Store;
+pub(crate) use recent_letters::RecentLetters;
+pub(crate) use send_back::{Attempts, SendBack};
 
 use crate::archive_reads::ArchiveReads;
 use crate::base::{Identity, Mutex, rank};
@@ -22,11 +26,6 @@ use crate::log::Log;
 use crate::metadata::Metadata;
 use crate::state::{GroupTable, OffsetTable, TopicTable};
 use crate::statistics::Stats;
-
-pub(crate) use letter_mover::LetterMover;
-pub(crate) use letter_readers::drop_passed_letters;
-pub(crate) use recent_letters::RecentLetters;
-pub(crate) use send_back::{Attempts, SendBack};
 
 pub(crate) struct Retries {
     pub(crate) config: Arc<Config<BrokerConfig>>,

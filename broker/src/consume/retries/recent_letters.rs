@@ -17,19 +17,17 @@ use std::sync::atomic::Ordering;
 
 use minimq_protocol::header::SendMessageRequest;
 use minimq_protocol::message::MessageView;
+use minimq_protocol::message::properties::{Properties, name as property};
 use minimq_protocol::name;
-use minimq_protocol::properties::{Properties, name as property};
 use minimq_store::AppendResult;
-use minimq_store::internal::TieredQueue;
 
+use super::dead_letters::is_unhandled;
+use super::{LETTER_QUEUE_ID, Retries};
 use crate::base::{Mutex, Refusal, rank};
 use crate::log::records::{
     append_result_of, is_below_low_watermark, local_log_offset, message_at, original_topic,
     parse_intact_record, read_bytes, scan,
 };
-
-use super::dead_letters::is_unhandled;
-use super::{LETTER_QUEUE_ID, Retries};
 
 const MAX_CACHED_LETTERS: usize = 1024;
 /// The most bytes that are read to rebuild a group's cache after a start or a failover.
@@ -137,7 +135,7 @@ impl LetterCache {
         // in the log after that position.
         let dispatched = store.dispatcher().position().get();
         // Read only letters on the local disk, so that storing a new letter never waits for the remote archive.
-        let local = TieredQueue::of(store, topic, LETTER_QUEUE_ID).local();
+        let local = store.reader().tiered_queue(topic, LETTER_QUEUE_ID).local();
         let unread = local.start.max(self.next_queue_offset)..local.end;
         let mut found = Vec::new();
         let mut bytes = 0;

@@ -2,17 +2,18 @@
 //! group's retry topic after a delay, or to its dead-letter topic once the retries are used up. The broker uses the
 //! same path to create and replay dead letters.
 
-use minimq_common::acl::internal::is_retry_or_dlq_topic;
+use minimq_common::acl::is_retry_or_dlq_topic;
 use minimq_protocol::code::response;
+use minimq_protocol::filter::verdicts::FILTER_FAILED_AT;
 use minimq_protocol::header::with_error;
-use minimq_protocol::internal::READ_WRITE;
-use minimq_protocol::internal::verdicts::FILTER_FAILED_AT;
 use minimq_protocol::message::MessageView;
-use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
+use minimq_protocol::message::properties::{Properties, PropertiesBuf, name as property};
+use minimq_protocol::perm::READ_WRITE;
 use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{name, perm};
 use minimq_store::{AppendMessage, Author};
 
+use super::{LETTER_QUEUE_ID, Retries};
 use crate::base::Refusal;
 use crate::log::PendingChange;
 use crate::log::records::{
@@ -21,8 +22,6 @@ use crate::log::records::{
 };
 use crate::metadata::retry_topic_flag;
 use crate::waiting::copy_fits;
-
-use super::{LETTER_QUEUE_ID, Retries};
 
 const NO_DELAY: i32 = 0;
 

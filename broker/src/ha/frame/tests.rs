@@ -1,12 +1,11 @@
 //! Decoding returns what was encoded, and refuses anything else.
 
-use minimq_protocol::acl_signature::SigningKey;
+use minimq_protocol::wire::signature::SigningKey;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::config::BrokerRole;
-
 use super::*;
+use crate::config::BrokerRole;
 
 fn bytes() -> impl Strategy<Value = Bytes> {
     vec(any::<u8>(), 0..2_000).prop_map(Bytes::from)

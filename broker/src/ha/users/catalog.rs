@@ -8,8 +8,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use minimq_common::acl::internal::{CatalogUsers, Users, replace_users};
-use minimq_protocol::internal::catalog::content::Content;
+use minimq_common::acl::{CatalogUsers, Users, replace_users};
+use minimq_protocol::catalog::content::Content;
 
 use super::ReplicatedUsers;
 

@@ -15,16 +15,15 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use minimq_common::acl::internal::{UserError, Users};
+use minimq_common::acl::{UserError, Users};
 use minimq_protocol::refusal::RefusalKind;
 use minimq_store::Shut;
 
+use super::ReplicatedUsers;
 use crate::base::{Refusal, boot_time};
 use crate::ha::Replication;
 use crate::log::PendingChange;
 use crate::state::Change;
-
-use super::ReplicatedUsers;
 
 /// How long a tool may take to send one change to the master and all its slaves.
 const REPEAT_WINDOW: Duration = Duration::from_secs(60);

@@ -6,7 +6,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use minimq_common::acl::internal::Users;
+use minimq_common::acl::Users;
 use minimq_common::atomic_file::write_private_with_backup;
 
 const QUARANTINE_PREFIX: &str = "users.json.kept-";

@@ -3,7 +3,7 @@
 
 use std::fs::{File, TryLockError};
 
-use minimq_common::internal::create_private_folder;
+use minimq_common::private_folder::create_private_folder;
 
 use crate::base::StartError;
 use crate::config::{BrokerConfig, users_folder};

@@ -24,23 +24,20 @@ mod send;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
-use minimq_common::acl::AccessControl;
-use minimq_common::acl::internal::{Users, declare_only_writer, unsaved_revocation_warning};
+use change::LastChange;
+pub(crate) use change::RequestHash;
+use files::{Revision, UserFiles};
+pub(crate) use folder_lock::UsersFolderLock;
+use minimq_common::acl::{AccessControl, Users, declare_only_writer, unsaved_revocation_warning};
+pub(super) use receive::{ReceiveError, UserReceiver};
+pub(super) use send::UserSender;
 use tokio::sync::watch;
-
-use crate::base::{Mutex, rank};
-use crate::config::BrokerConfig;
-use crate::log::Log;
 
 use super::Replication;
 use super::slave_access::SlaveAccount;
-use change::LastChange;
-use files::{Revision, UserFiles};
-
-pub(crate) use change::RequestHash;
-pub(crate) use folder_lock::UsersFolderLock;
-pub(super) use receive::{ReceiveError, UserReceiver};
-pub(super) use send::UserSender;
+use crate::base::{Mutex, rank};
+use crate::config::BrokerConfig;
+use crate::log::Log;
 
 /// This broker's copy of the users of its set.
 pub(crate) struct ReplicatedUsers {

@@ -11,17 +11,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use minimq_common::acl::internal::{UserError, Users, replace_users};
+use minimq_common::acl::{UserError, Users, replace_users};
 use minimq_protocol::code::response;
 use minimq_protocol::json::{self, FromValue, Limits};
 use tokio::sync::watch;
 
+use super::ReplicatedUsers;
+use super::files::Revision;
 use crate::base::{MasterTable, PeerError, Target, may_block};
 use crate::ha::Replication;
 use crate::ha::frame::UsersPart;
-
-use super::ReplicatedUsers;
-use super::files::Revision;
 
 /// Maximum size of the users as JSON; far more than admin requests can create.
 const MAX_LEN: usize = 64 << 20;

@@ -5,17 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use minimq_common::acl::internal::Users;
+use minimq_common::acl::Users;
 use tokio::sync::watch;
 
+use super::ReplicatedUsers;
+use super::files::Revision;
 use crate::base::in_thread;
 use crate::ha::exchange::{ConnectionError, WriteHalf, send};
 use crate::ha::frame::{Frame, MAX_PAYLOAD_LEN, UsersPart};
 use crate::ha::join::JoinError;
 use crate::ha::slave_access::SlaveAccount;
-
-use super::ReplicatedUsers;
-use super::files::Revision;
 
 pub(crate) struct Snapshot {
     users: Arc<Users>,

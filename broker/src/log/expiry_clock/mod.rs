@@ -21,13 +21,16 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use history::ClockHistory;
+use log_times::{IMPLIED_RETENTION, Predecessor, RetentionOrigin};
 use minimq_common::clock::Clock;
 use minimq_common::config::Config;
 use minimq_common::system::read_proc;
 use minimq_store::Store;
 use minimq_store::backup::RESTORED;
-use minimq_store::internal::FileAges;
+use minimq_store::retention::cleaner::FileAges;
 use tokio_util::sync::CancellationToken;
+use watch::{ClockMonitor, HOUR_MS, Sample, Suspension};
 
 use crate::base::{Mutex, SavedFile, in_thread, name_servers_of};
 use crate::config::BrokerConfig;
@@ -35,10 +38,6 @@ use crate::log::journal::{Journal, StoreLog};
 use crate::state::{
     AgeCalculator, Correction, ExpiryEdit, ExpiryTable, QueueLocks, RetentionPeriod,
 };
-
-use history::ClockHistory;
-use log_times::{IMPLIED_RETENTION, Predecessor, RetentionOrigin};
-use watch::{ClockMonitor, HOUR_MS, Sample, Suspension};
 
 const HISTORY_FILE: &str = "clock.txt";
 const TICK_INTERVAL: Duration = Duration::from_secs(1);

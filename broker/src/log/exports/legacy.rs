@@ -13,7 +13,7 @@ use std::{fs, io};
 
 use minimq_common::atomic_file::AtomicFileError;
 use minimq_protocol::body::DataVersion;
-use minimq_protocol::crc::body_crc;
+use minimq_protocol::message::crc::body_crc;
 
 use crate::state::{Entries, Item};
 

@@ -9,12 +9,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use minimq_common::clock::Clock;
 use minimq_journal::GapFile;
+use minimq_protocol::message::properties::PropertiesBuf;
+use minimq_protocol::message::sys_flag::message::{TRANSACTION_COMMIT, transaction};
 use minimq_protocol::message::{MessageView, RecordRef, SEAL_LEN};
 use minimq_protocol::name::{JOURNAL_TOPIC, TRANS_HALF_TOPIC};
-use minimq_protocol::properties::PropertiesBuf;
-use minimq_protocol::sys_flag::message::{TRANSACTION_COMMIT, transaction};
-use minimq_store::{AppendMessage, Author, Blocking, PhysicalOffset, Store, StoreError, internal};
+use minimq_store::numbering::{next_offsets, restore_next_offsets, topics_with_offsets};
+use minimq_store::patch::lost_journal_end;
+use minimq_store::{AppendMessage, Author, Blocking, PhysicalOffset, Store, StoreError};
 
+use super::{Gap, Origin, first_half_offset};
 use crate::base::{Mutex, Refusal, may_block};
 use crate::log::exports::Exports;
 use crate::log::records::{
@@ -22,8 +25,6 @@ use crate::log::records::{
     scan_skipping_damage,
 };
 use crate::state::Change;
-
-use super::{Gap, Origin, first_half_offset};
 
 /// Maximum body length of a record with more than one change.
 const MAX_BODY_LEN: usize = 256 << 10;
@@ -137,7 +138,7 @@ impl StoreLog {
         // Keep all log files until the cleaner learns where the newest snapshot begins.
         store.cleaner().keep_from(Some(PhysicalOffset(0)));
         let mut gap_file = GapFile::open(root)?;
-        if let Some(range) = internal::lost_journal_end(&store) {
+        if let Some(range) = lost_journal_end(&store) {
             gap_file.record_lost_tail(range)?;
         }
         Ok(Self {
@@ -269,7 +270,7 @@ impl JournalLog for StoreLog {
     }
 
     fn free_bytes(&self) -> i64 {
-        internal::free_log_bytes(&self.store)
+        self.store.free_log_bytes()
     }
 
     fn copy_scan_len(&self) -> i64 {
@@ -349,7 +350,7 @@ impl JournalLog for StoreLog {
             // The progress of dead letters ends with their topic.
             let at = PhysicalOffset(record.physical_offset());
             if matches!(origin, Some(Origin::MovedLetter(_)))
-                && internal::is_topic_deleted(&self.store, record.topic(), at)
+                && self.store.is_topic_deleted(record.topic(), at)
             {
                 return Ok(());
             }
@@ -361,20 +362,20 @@ impl JournalLog for StoreLog {
     }
 
     fn topics_with_offsets(&self) -> Vec<String> {
-        let mut topics = internal::topics_with_offsets(&self.store);
+        let mut topics = topics_with_offsets(&self.store);
         // Sort, so that equal stores have equal snapshots.
         topics.sort_unstable();
         topics
     }
 
     fn queue_ends(&self, topic: &str) -> Vec<(i32, i64)> {
-        let mut ends = internal::next_offsets(&self.store, topic);
+        let mut ends = next_offsets(&self.store, topic);
         ends.sort_unstable();
         ends
     }
 
     fn restore_queue_ends(&self, topic: &str, ends: &[(i32, i64)], at: i64) {
-        internal::restore_next_offsets(&self.store, topic, ends, PhysicalOffset(at));
+        restore_next_offsets(&self.store, topic, ends, PhysicalOffset(at));
     }
 
     fn delete_messages(&self, topic: &str, below: i64) -> Result<(), StoreError> {
@@ -382,7 +383,7 @@ impl JournalLog for StoreLog {
     }
 
     fn set_low_watermark(&self, topic: &str, below: i64) -> Result<(), StoreError> {
-        internal::set_low_watermark(&self.store, topic, below)
+        self.store.set_low_watermark(topic, below)
     }
 
     fn deleted_topics(&self) -> Vec<(String, i64)> {

@@ -9,21 +9,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use minimq_protocol::code::response;
-use minimq_protocol::delay_level::DelayLevels;
+use minimq_protocol::message::delay_level::DelayLevels;
+use minimq_protocol::message::properties::{Properties, PropertiesBuf, name as property};
 use minimq_protocol::message::{MessageView, RecordRef};
 use minimq_protocol::name;
-use minimq_protocol::properties::{Properties, PropertiesBuf, name as property};
 use minimq_store::commit_log::scanner::LogScanner;
-use minimq_store::internal::{PADDING_TOPIC, TieredQueue, append_without_notify};
+use minimq_store::padding::PADDING_TOPIC;
 use minimq_store::{
     AppendError, AppendMessage, AppendOutcome, AppendResult, Appended, Author, Blocking, LogRead,
     PhysicalOffset, QueueOffset, ReadError, RoomTicket, Store, StoreError,
 };
+pub(crate) use room::{room_for_properties, room_in_file, shrink_to_fit};
 
 use crate::base::{Refusal, may_block};
 use crate::config::BrokerConfig;
-
-pub(crate) use room::{room_for_properties, room_in_file, shrink_to_fit};
 
 /// How long a batch of sends waits for room in the commit log before it is refused.
 pub(crate) const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
@@ -111,7 +110,8 @@ pub(crate) fn read_bytes(store: &Store, range: Range<i64>) -> Result<Option<Byte
 
 /// Parses the bytes that [`read_bytes`] has found at offset `at`. `None` if the record is damaged.
 pub(crate) fn parse_intact_record(store: &Store, at: i64, bytes: Bytes) -> Option<MessageView> {
-    let is_intact = minimq_store::internal::intact_len(&bytes, at, store.log().file_size()) > 0;
+    let is_intact =
+        minimq_store::commit_log::resync::intact_len(&bytes, at, store.log().file_size()) > 0;
     MessageView::parse(bytes).ok().filter(|_| is_intact)
 }
 
@@ -182,7 +182,7 @@ pub(crate) fn append_and_dispatch(
 ) -> AppendOutcome {
     let mut outcomes = Vec::with_capacity(1);
     if let Appended::Waiting(_) =
-        append_without_notify(store, author, std::slice::from_ref(&message), &mut outcomes)
+        store.append_without_notify(author, std::slice::from_ref(&message), &mut outcomes)
     {
         return append_one(store, author, message);
     }
@@ -236,7 +236,7 @@ pub(crate) fn message_at(store: &Store, at: i64) -> Result<Option<MessageView>, 
 
 /// Whether a message has expired or was purged, although its record is still there.
 pub(crate) fn is_below_low_watermark(store: &Store, message: &MessageView) -> bool {
-    message.physical_offset() < minimq_store::internal::low_watermark(store, message.topic())
+    message.physical_offset() < store.low_watermark(message.topic())
 }
 
 /// The log offset of the message at a queue offset. For a message that is only in the archive, this is its former log
@@ -260,7 +260,10 @@ fn archived_message(
     queue_id: i32,
     offset: i64,
 ) -> Result<Option<MessageView>, Refusal> {
-    let record = TieredQueue::of(store, topic, queue_id).archived_record(offset);
+    let record = store
+        .reader()
+        .tiered_queue(topic, queue_id)
+        .archived_record(offset);
     let record =
         record.map_err(|error| Refusal::error(format!("{topic} cannot be read: {error}")))?;
     Ok(record.and_then(|record| MessageView::parse(record.bytes).ok()))

@@ -1,12 +1,12 @@
 //! Computes how many bytes of properties fit into a commit log record, and drops system properties from a dead letter
 //! that would be too large.
 
-use minimq_protocol::internal::verdicts::FILTER_FAILED_AT;
-use minimq_protocol::message::{BLANK_LEN, MIN_RECORD_LEN};
-use minimq_protocol::name::MAX_TOPIC_LEN;
-use minimq_protocol::properties::{
+use minimq_protocol::filter::verdicts::FILTER_FAILED_AT;
+use minimq_protocol::message::properties::{
     MAX_PROPERTIES_LEN, Properties, PropertiesBuf, name as property,
 };
+use minimq_protocol::message::{BLANK_LEN, MIN_RECORD_LEN};
+use minimq_protocol::name::MAX_TOPIC_LEN;
 use minimq_store::Store;
 
 /// Extra bytes of a record whose two addresses, the producer's and the broker's, are IPv6 instead of IPv4.

@@ -11,14 +11,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_store::internal::sync_monitor;
 use minimq_store::{Member, PhysicalOffset, Refusal, Store};
 use tokio::time::Instant;
 
+use super::in_sync::{InSync, SyncInputs, usable_lease};
 use crate::base::boot_time;
 use crate::config::{BrokerConfig, BrokerRole, WhenAlone};
-
-use super::in_sync::{InSync, SyncInputs, usable_lease};
 
 /// The most by which one update advances `running_time`. A longer pause between two updates means that this process was
 /// stalled, and must not count as lag of its slaves.
@@ -100,7 +98,7 @@ impl ReplicationGate {
     /// lag for that time.
     pub(crate) fn measure_syncs(&mut self) {
         let store = (self.store.as_ref()).filter(|store| store.log_store().is_sync_flush());
-        let sync_time = store.and_then(|store| sync_monitor(store).latest_time());
+        let sync_time = store.and_then(|store| store.sync_monitor().latest_time());
         self.in_sync.set_sync_time(sync_time.unwrap_or_default());
     }
 
@@ -209,7 +207,7 @@ impl ReplicationGate {
             self.confirmed_limit = limit;
         }
         if self.role.is_some() {
-            minimq_store::internal::raise_confirmed(&store, limit.unwrap_or(inputs.end));
+            store.raise_confirmed(limit.unwrap_or(inputs.end));
         }
         let reason = self.refusal_reason();
         let was_refusing = self.refusing_sends_since.is_some();

@@ -1,40 +1,28 @@
 //! Authenticates and authorises each request before its handler runs. A table in `minimq_common::acl` lists the rights
 //! that each request code needs.
 
-use std::net::IpAddr;
-
 use bytes::Bytes;
-use minimq_common::acl::internal::{
-    Requirement, Rights, ViaGateway, requirements_of, rights_in_fields,
+use minimq_common::acl::{
+    AccessControl, AclError, Request, Requirement, Rights, ViaGateway, requirements_of,
+    rights_in_fields,
 };
-use minimq_common::acl::{AccessControl, AclError, Request};
 use minimq_protocol::Command;
+use minimq_protocol::code::traits::Trait;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::command::{FieldTexts, UsualSend};
-use minimq_protocol::header::{SDK_PEER, SdkCaller};
-use minimq_protocol::internal::PROBE_FIELD;
-use minimq_protocol::internal::gateway::Source;
-use minimq_protocol::internal::request_traits::Trait;
+use minimq_protocol::gateway::Source;
+use minimq_protocol::header::{PROBE_FIELD, SDK_PEER, SdkCaller};
 use minimq_protocol::refusal::RefusalKind;
+use minimq_protocol::wire::command::{FieldTexts, UsualSend};
 
+use super::messages;
 use crate::base::Refusal;
 use crate::requests::context::unwrap_forwarded;
 use crate::services::Broker;
 
-use super::messages;
-
 /// The fast path for sends: parses and authorises a frame in the common send format. If this returns `None`, the frame
 /// takes the general path through `check`, which reports the reason of any refusal.
-pub fn allowed_send(control: &AccessControl, peer: IpAddr, frame: &Bytes) -> Option<UsualSend> {
-    allowed_send_from(control, peer.into(), frame)
-}
-
-/// Like [`allowed_send`], but if a proxy's gateway relays the request, `source` also names the gateway's client.
-pub(crate) fn allowed_send_from(
-    control: &AccessControl,
-    source: Source,
-    frame: &Bytes,
-) -> Option<UsualSend> {
+/// If a proxy's gateway relays the request, `source` also names the gateway's client.
+pub fn allowed_send(control: &AccessControl, source: Source, frame: &Bytes) -> Option<UsualSend> {
     let mut texts = FieldTexts::default();
     let send = UsualSend::read_with_texts(frame, &mut texts)?;
     let ext_fields = send.ext_fields(&texts);

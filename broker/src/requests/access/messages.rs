@@ -4,14 +4,14 @@
 
 use std::time::Duration;
 
-use minimq_common::acl::internal::{AccessLevel, Rights};
+use minimq_common::acl::{AccessLevel, Rights};
 use minimq_protocol::body::BatchAckRequest;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
     AckMessageRequest, ConsumerSendMsgBackRequest, EndTransactionRequest, TRANSACTION_COMMIT,
     TRANSACTION_ROLLBACK, ViewMessageRequest,
 };
-use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::message::id::OffsetId;
 use minimq_protocol::{Command, MessageView};
 use minimq_store::consume_queue::entry::entries;
 use minimq_store::{Blocking, PhysicalOffset};

@@ -9,18 +9,17 @@ mod requests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_common::acl::internal::create_initial_users;
-use minimq_common::acl::{AccessControl, AclFileError, AclSettings, BROKER_ADMIN_CODES};
+pub use gate::allowed_send;
+pub(crate) use gate::{check, not_supported};
+use minimq_common::acl::{
+    AccessControl, AclFileError, AclSettings, BROKER_ADMIN_CODES, create_initial_users,
+};
 use minimq_common::clock::Clock;
 use minimq_protocol::code::request;
+pub(crate) use requests::{delete_account, get_acl_versions, update_account, update_white_list};
 
 use crate::config::BrokerConfig;
 use crate::services::Broker;
-
-pub use gate::allowed_send;
-pub(crate) use gate::allowed_send_from;
-pub(crate) use gate::{check, not_supported};
-pub(crate) use requests::{delete_account, get_acl_versions, update_account, update_white_list};
 
 /// A withdrawn right has to take effect within 2 s.
 const RELOAD_INTERVAL: Duration = Duration::from_millis(500);

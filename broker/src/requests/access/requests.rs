@@ -5,18 +5,17 @@ use std::sync::Arc;
 
 use minimq_common::acl::{AccessControl, AccountUpdate, DIGEST_FIELD, Secret};
 use minimq_protocol::Command;
-use minimq_protocol::acl_signature::ACCESS_KEY;
 use minimq_protocol::body::{AclFileVersions, DataVersion};
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
     CreateAccessConfigRequest, DeleteAccessConfigRequest, GetBrokerAclConfigResponse,
     UpdateGlobalWhiteAddrsConfigRequest,
 };
-
-use crate::base::Refusal;
-use crate::services::Broker;
+use minimq_protocol::wire::signature::ACCESS_KEY;
 
 use super::super::context::{Handled, success};
+use crate::base::Refusal;
+use crate::services::Broker;
 
 fn require_access_control(
     broker: &Broker,

@@ -5,18 +5,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use minimq_common::acl::internal::UserError;
-use minimq_protocol::header::{BeginBackupResponse, LONGEST_LOG_READ, ReadLogRequest};
-use minimq_protocol::internal::standby::{LogRange, RANGE_FIELD, StandbyReport};
-use minimq_protocol::internal::{BACKED_UP_FIELD, DAMAGED_FIELD, UNCONFIRMED_FIELD};
+use minimq_common::acl::UserError;
+use minimq_protocol::header::{
+    BACKED_UP_FIELD, BeginBackupResponse, DAMAGED_FIELD, LONGEST_LOG_READ, ReadLogRequest,
+    UNCONFIRMED_FIELD,
+};
 use minimq_protocol::refusal::RefusalKind;
+use minimq_protocol::replication::standby::{LogRange, RANGE_FIELD, StandbyReport};
 use minimq_protocol::{Command, CompressionType};
-use minimq_store::{LogRead, PhysicalOffset, backup, internal};
-
-use crate::base::Refusal;
-use crate::services::Broker;
+use minimq_store::repair::check::find_damage;
+use minimq_store::{LogRead, PhysicalOffset, backup};
 
 use super::super::context::{Handled, success};
+use crate::base::Refusal;
+use crate::services::Broker;
 
 /// How long a backup waits for the end of the log to be confirmed.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
@@ -185,7 +187,7 @@ pub(crate) fn read_log(broker: &Arc<Broker>, request: &Command) -> Handled {
     {
         LogRead::Found(bytes) => {
             if request.ext.get(DAMAGED_FIELD).is_some() {
-                internal::find_damage(&broker.store, offset..offset + length)?;
+                find_damage(&broker.store, offset..offset + length)?;
             }
             Ok(success(request).with_body(bytes))
         }

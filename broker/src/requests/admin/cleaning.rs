@@ -4,13 +4,11 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use minimq_protocol::Command;
-use minimq_store::internal;
 
+use super::super::context::{Handled, may_leave_to_master, success};
 use crate::base::Refusal;
 use crate::services::Broker;
 use crate::state::Change;
-
-use super::super::context::{Handled, may_leave_to_master, success};
 
 /// Deletes the files of queues whose messages have all expired. The queues' offsets are not reset.
 pub(crate) fn clean_expired_queues(broker: &Arc<Broker>, request: &Command) -> Handled {
@@ -57,7 +55,9 @@ pub(crate) fn clean_unused_topics(broker: &Arc<Broker>, request: &Command) -> Ha
 /// replicates the deletions, so master and slaves agree on the queue offsets if a topic is recreated later.
 fn delete_unused_topics(broker: &Broker) -> Result<Vec<Box<str>>, Refusal> {
     let mut writer = broker.log.writer()?;
-    let unused = internal::unused_topics(&broker.store, |topic| broker.topics.contains(topic));
+    let unused = broker
+        .store
+        .unused_topics(|topic| broker.topics.contains(topic));
     let version = broker.topics.version();
     writer.write(
         unused

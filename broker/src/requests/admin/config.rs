@@ -6,22 +6,21 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_common::config::{Reading, Section};
 use minimq_common::listen::Listens;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 use minimq_protocol::Command;
 use minimq_protocol::body::DataVersion;
+use minimq_protocol::catalog::broker_keys::{CLUSTER_FIELD, ORIGINS_FIELD};
 use minimq_protocol::code::response;
 use minimq_protocol::header::GetBrokerConfigResponse;
-use minimq_protocol::internal::catalog::broker_keys::{CLUSTER_FIELD, ORIGINS_FIELD};
 
+use super::super::context::{AuthorizedRequest, Handled, PendingResponse, success};
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
 use crate::services::Broker;
 use crate::state::Change;
-
-use super::super::context::{AuthorizedRequest, Handled, PendingResponse, success};
 
 /// Returns the configuration as a properties file. With `ORIGINS_FIELD`, returns the source of each value instead.
 pub(crate) fn get(broker: &Arc<Broker>, request: &Command) -> Handled {

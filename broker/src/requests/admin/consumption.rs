@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::body::{
     ConsumeProgress, ConsumeStats, ConsumeStatsList, MessageQueue, OffsetWrapper,
@@ -12,17 +12,15 @@ use minimq_protocol::body::{
 };
 use minimq_protocol::header::{
     GetConsumeStatsInBroker, GetConsumeStatsRequest, GetTopicStatsInfoRequest,
-    QueryCorrectionOffsetRequest,
+    QueryCorrectionOffsetRequest, WITHOUT_DROPPED_FIELD,
 };
-use minimq_protocol::internal::WITHOUT_DROPPED_FIELD;
 
+use super::super::context::{Handled, success};
 use crate::base::Refusal;
 use crate::consume::positions::GroupQueue;
 use crate::lag::{has_unsubscribed, is_offline_and_unsubscribed, topics_of};
 use crate::services::Broker;
 use crate::state::MAX_QUEUES;
-
-use super::super::context::{Handled, success};
 
 pub(super) fn store_time(broker: &Broker, topic: &str, queue_id: i32, offset: i64) -> Option<i64> {
     let time = broker

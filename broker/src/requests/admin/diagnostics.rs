@@ -3,16 +3,15 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::Command;
 use minimq_protocol::body::{
     DamagedRecordBody, DamagedRecordList, HeldPullBody, HeldPullList, MessageQueue,
     MixedSubscriptions, QueueLockBody, QueueLockList,
 };
 
-use crate::services::Broker;
-
 use super::super::context::{Handled, success};
+use crate::services::Broker;
 
 pub(crate) fn damaged_records(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut ranges = broker.store.log_store().damage().ranges();

@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::Command;
-use minimq_protocol::internal::lag::{GroupReport, LagQuery, LagReport, TopicLag};
+use minimq_protocol::report::lag::{GroupReport, LagQuery, LagReport, TopicLag};
 
+use super::super::context::{Handled, success};
 use crate::base::Refusal;
 use crate::lag::{Measurement, fill_oldest_message_ages, is_offline_and_unsubscribed, topics_of};
 use crate::services::Broker;
-
-use super::super::context::{Handled, success};
 
 pub(crate) fn group_lags(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let query = LagQuery::from_json(&request.body).map_err(Refusal::invalid_query)?;

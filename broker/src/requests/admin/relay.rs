@@ -2,19 +2,19 @@
 //! consumer's answer is returned unchanged.
 
 use bytes::Bytes;
-use minimq_common::acl::internal::AccessLevel;
-use minimq_protocol::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
+use minimq_common::acl::AccessLevel;
+use minimq_protocol::Command;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{ConsumeMessageDirectlyResultRequest, GetConsumerRunningInfoRequest};
-use minimq_protocol::message_id::OffsetId;
-use minimq_protocol::{Command, version};
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::wire::signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
+use minimq_protocol::wire::version;
 use minimq_remoting::CallError;
 
+use super::super::context::RequestContext;
 use crate::base::{Refusal, spawn};
 use crate::clients::Member;
 use crate::services::Broker;
-
-use super::super::context::RequestContext;
 
 pub(crate) fn running_info(
     cx: &mut RequestContext<'_, '_>,

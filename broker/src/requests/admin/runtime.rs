@@ -7,22 +7,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use minimq_protocol::body::KvTable;
-use minimq_protocol::header::MINIMQ_VERSION;
-use minimq_protocol::internal::CLOCK_STAT;
-use minimq_protocol::internal::dedup::SHORT_WINDOW;
-use minimq_protocol::internal::health::{IS_LONE_NODE, LOG_IN_DOUBT, NEEDS_NO_SLAVE};
-use minimq_protocol::internal::usage::{DELETES_EARLY, DISK_ROOM, LOG_HOURS, LOG_RATE};
-use minimq_protocol::{Command, name, version};
-use minimq_store::internal::room_below_disk_limit;
+use minimq_protocol::header::{CLOCK_STAT, MINIMQ_VERSION};
+use minimq_protocol::message::dedup::SHORT_WINDOW;
+use minimq_protocol::report::health::{IS_LONE_NODE, LOG_IN_DOUBT, NEEDS_NO_SLAVE};
+use minimq_protocol::report::usage::{DELETES_EARLY, DISK_ROOM, LOG_HOURS, LOG_RATE};
+use minimq_protocol::wire::version;
+use minimq_protocol::{Command, name};
 use minimq_store::io::Space;
 
+use super::super::context::{Handled, success};
 use crate::config::WhenAlone;
 use crate::ha::epochs_of;
 use crate::requests::outgoing::epoch_history;
 use crate::services::Broker;
 use crate::statistics::Rate;
-
-use super::super::context::{Handled, success};
 
 /// RocketMQ 4.9.8 reports the free buffers of a pool. mini-MQ has no pool, and reports that there are always enough.
 const FREE_POOL_BUFFERS: i32 = i32::MAX;
@@ -239,7 +237,7 @@ impl StatsTable {
     /// Adds the values from which tools estimate how long the free space will last.
     fn add_log_growth(&mut self, broker: &Broker) {
         let (store, config) = (&broker.store, broker.config.get());
-        if let Some(room) = room_below_disk_limit(store) {
+        if let Some(room) = store.room_below_disk_limit() {
             self.put(DISK_ROOM, room);
         }
         self.put(DELETES_EARLY, config.store.clean_file_forcibly_enable);

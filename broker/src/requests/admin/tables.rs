@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::{AccessLevel, Rights};
+use minimq_common::acl::{AccessLevel, Rights};
 use minimq_protocol::body::TopicList;
 use minimq_protocol::{Command, name};
 
-use crate::services::Broker;
-
 use super::super::context::{Handled, success};
 use super::super::outgoing::{FIRST_CONTACT_FIELD, FROM_SLAVE, HIDDEN_OFFSETS, TOPIC_LIST};
+use crate::services::Broker;
 
 pub(crate) fn all_topics(broker: &Arc<Broker>, request: &Command, rights: &Rights) -> Handled {
     let mut body = broker.topics.to_body();

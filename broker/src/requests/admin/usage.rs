@@ -6,18 +6,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::Command;
-use minimq_protocol::internal::usage::{TopicUsage, UsageQuery, UsageReport};
+use minimq_protocol::report::usage::{TopicUsage, UsageQuery, UsageReport};
 use minimq_store::consume_queue::queue::ConsumeQueue;
-use minimq_store::internal::{QueueUsage, store_time_at};
+use minimq_store::consume_queue::usage::QueueUsage;
 use tokio::time::Instant;
-
-use crate::base::Refusal;
-use crate::services::Broker;
 
 use super::super::context::{Handled, success};
 use super::consumption::{queues_in_use, store_time};
+use crate::base::Refusal;
+use crate::services::Broker;
 
 /// Queue sizes are first estimated without disk access. The estimates of the largest queues are then refined by
 /// sampling their files: at most this many queues, for at most `SAMPLE_TIMEOUT`.
@@ -110,7 +109,7 @@ fn count_messages_and_queues(broker: &Broker, topic: &str) -> TopicUsage {
 fn newest_time(broker: &Broker, queues: &[QueueEstimate]) -> Option<i64> {
     let newest_log_offset = queues.iter().map(|queue| queue.usage.newest_at).max()?;
     let is_in_log = queues.iter().any(|queue| queue.usage.bytes > 0);
-    if is_in_log && let Some(time) = store_time_at(&broker.store, newest_log_offset) {
+    if is_in_log && let Some(time) = broker.store.store_time_at(newest_log_offset) {
         return Some(time);
     }
     let last_store_time = |QueueEstimate { queue, .. }: &QueueEstimate| {

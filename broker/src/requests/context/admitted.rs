@@ -1,7 +1,7 @@
 //! Keeps a request together with its sender's access rights, so that it can be authorised a second time. A request that
 //! changes cluster-wide metadata has to wait for the name servers, and the sender's rights may be revoked meanwhile.
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::Command;
 
 use crate::base::Refusal;

@@ -1,17 +1,15 @@
 //! Audit logging of admin requests.
 
-use minimq_common::acl::internal::AuditedChange;
-use minimq_common::acl::internal::audit_change_via;
+use minimq_common::acl::{AuditedChange, audit_change_via};
 use minimq_protocol::Command;
 use minimq_protocol::body::{AclInfo, FilterAttachment, UserInfo};
 use minimq_protocol::code::request;
-use minimq_protocol::internal::request_traits::Trait;
+use minimq_protocol::code::traits::Trait;
 use minimq_remoting::Responder;
-
-use crate::config::BrokerConfig;
 
 use super::client_fields::unwrap_forwarded;
 use super::{Handled, RequestContext};
+use crate::config::BrokerConfig;
 
 /// Answers a request once its handler has finished, and writes the audit log line if the request is audited.
 pub(crate) struct AuditedResponder {

@@ -13,13 +13,12 @@
 
 use std::net::IpAddr;
 
-use minimq_common::acl::AccessControl;
-use minimq_common::acl::internal::{Right, ViaGateway};
+use minimq_common::acl::{AccessControl, Right, ViaGateway};
 use minimq_protocol::Command;
-use minimq_protocol::acl_signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
+use minimq_protocol::gateway::{CLIENT_ADDRESS_FIELD, CLIENT_GATEWAY_FIELD, Source};
 use minimq_protocol::header::FOR_ACCOUNT;
-use minimq_protocol::internal::gateway::{CLIENT_ADDRESS_FIELD, CLIENT_GATEWAY_FIELD, Source};
 use minimq_protocol::refusal::FORWARDED;
+use minimq_protocol::wire::signature::{ACCESS_KEY, SECURITY_TOKEN, SIGNATURE};
 
 /// Each credential field of the client, and the field that carries its value to the master.
 const CARRIED_FIELDS: [(&str, &str); 4] = [

@@ -4,19 +4,19 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use minimq_common::acl::AccessControl;
-use minimq_protocol::acl_signature::ACCESS_KEY;
-use minimq_protocol::command::UsualSend;
-use minimq_protocol::header::{FOR_ACCOUNT, SDK_PEER, SdkCaller, SendMessageRequest, sdk_peer};
-use minimq_protocol::internal::BORN_TIMES_FIELD;
+use minimq_protocol::header::{
+    BORN_TIMES_FIELD, FOR_ACCOUNT, SDK_PEER, SdkCaller, SendMessageRequest, sdk_peer,
+};
+use minimq_protocol::wire::command::UsualSend;
+use minimq_protocol::wire::signature::ACCESS_KEY;
 use minimq_protocol::{Command, HeaderError, RequestId};
 use minimq_store::{AppendMessage, AppendOutcome, Store};
 
+use super::pending_queues::PendingQueues;
 use crate::produce::{Plan, SendMessage};
 use crate::quota::Exceeded;
 use crate::services::Broker;
 use crate::statistics::PutCache;
-
-use super::pending_queues::PendingQueues;
 
 /// The sends of the current socket read, with state and buffers that are kept between reads.
 #[derive(Debug)]

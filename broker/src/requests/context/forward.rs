@@ -15,10 +15,9 @@
 use std::time::Duration;
 
 use minimq_protocol::Command;
+use minimq_protocol::code::traits::Trait;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::request_traits::Trait;
 use minimq_protocol::refusal::{FORWARDED, RefusalKind};
-use minimq_remoting::internal::source_of;
 use minimq_remoting::{Answers, Connection};
 
 use super::client_fields::{Signing, wrap_forwarded};
@@ -207,7 +206,7 @@ async fn forward_batch(
     is_last_attempt: bool,
     answers: &mut Answers<'_>,
 ) -> Vec<Command> {
-    let source = source_of(answers.connection());
+    let source = answers.connection().source();
     let call =
         |request| master.start_call(wrap_forwarded(request, source, signing), ANSWER_TIMEOUT);
     let calls: Vec<_> = requests.iter().map(call).collect();

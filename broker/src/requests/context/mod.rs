@@ -21,24 +21,23 @@ mod session;
 
 use std::sync::Arc;
 
+pub(crate) use admitted::AuthorizedRequest;
+pub(crate) use client_fields::unwrap_forwarded;
+pub(crate) use collected::{Planned, SendRequest, StoreBuffers, account_of};
+pub(crate) use forward::{ForwardQueue, may_leave_to_master, was_forwarded};
 use futures_util::future::BoxFuture;
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::code::response;
 use minimq_protocol::{Command, Header, RequestId, refusal};
 use minimq_remoting::{Answers, Connection};
+pub(crate) use pending_queues::PendingQueues;
+pub(crate) use removal::Removal;
+pub(crate) use session::{RequestAfterSends, Session};
 
 use crate::base::{Peer, Refusal, in_thread, spawn};
 use crate::clients::Admission;
 use crate::log::PendingChange;
 use crate::services::Broker;
-
-pub(crate) use admitted::AuthorizedRequest;
-pub(crate) use client_fields::unwrap_forwarded;
-pub(crate) use collected::{Planned, SendRequest, StoreBuffers, account_of};
-pub(crate) use forward::{ForwardQueue, may_leave_to_master, was_forwarded};
-pub(crate) use pending_queues::PendingQueues;
-pub(crate) use removal::Removal;
-pub(crate) use session::{RequestAfterSends, Session};
 
 pub(crate) struct RequestContext<'r, 'a> {
     pub(crate) broker: &'r Arc<Broker>,

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use minimq_protocol::Command;
-use minimq_protocol::internal::request_traits::Trait;
+use minimq_protocol::code::traits::Trait;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::produce::Plan;

@@ -4,17 +4,15 @@
 use std::sync::Arc;
 
 use minimq_protocol::Command;
-use minimq_protocol::internal::gateway::Source;
+use minimq_protocol::gateway::Source;
 use minimq_remoting::Connection;
-use minimq_remoting::internal::source_of;
 use minimq_store::Store;
 use tokio_util::sync::DropGuard;
 
-use crate::consume::positions::ConnectionReads;
-use crate::statistics::{GetCache, ReadTimer};
-
 use super::collected::CollectedSends;
 use super::forward::ForwardQueue;
+use crate::consume::positions::ConnectionReads;
+use crate::statistics::{GetCache, ReadTimer};
 
 /// Index of the listener for RocketMQ's VIP port, `listenPort` minus 2.
 const VIP_LISTENER: usize = 1;
@@ -59,7 +57,7 @@ impl Session {
     }
 
     pub(crate) fn source(&self) -> Source {
-        source_of(&self.connection)
+        self.connection.source()
     }
 }
 

@@ -12,11 +12,11 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use minimq_protocol::body::FilterAttachment;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::header::{JudgeMessagesRequest, JudgeMessagesResponse, LoadFilterRequest};
-use minimq_protocol::internal::sql::MismatchReport;
-use minimq_protocol::internal::verdicts::{
+use minimq_protocol::filter::mismatches::MismatchReport;
+use minimq_protocol::filter::verdicts::{
     DRY_RUN, IGNORES_BODIES, MAX_KEPT, STILL_COMPILING, append_without_body,
 };
+use minimq_protocol::header::{JudgeMessagesRequest, JudgeMessagesResponse, LoadFilterRequest};
 use minimq_protocol::message::MessageView;
 use minimq_protocol::{Command, SerializeType};
 use minimq_remoting::{CallError, Connection};

@@ -6,8 +6,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use minimq_common::config::Config;
 use minimq_protocol::Command;
-use minimq_remoting::internal::NameServers;
-use minimq_remoting::{CallError, Client};
+use minimq_remoting::{CallError, Client, NameServers};
 
 use crate::base::name_servers_of;
 use crate::config::BrokerConfig;

@@ -14,37 +14,33 @@ use minimq_protocol::body::{
     BrokerData, BrokerReplicasInfo, ClusterInfo, ConsumeStats, ConsumerOffsetWrapper,
     DamagedRecordList, DataVersion, DeployedFilters, FilterAttachment, KvTable, TopicRouteData,
 };
+use minimq_protocol::catalog::map::announces_catalog;
+use minimq_protocol::catalog::sets::MembershipReport;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::gateway::{ACCESS_ADDRESS, OPEN_ACCESS_FIELD};
+use minimq_protocol::header::fingerprint::FINGERPRINT_FIELD;
 use minimq_protocol::header::{
     CANNOT_WRITE, FilterVersionRequest, GetConsumeStatsRequest, GetRouteInfoRequest,
-    GetTopicStatsInfoRequest, HandOverRequest, HandOverResponse, MASTER_EPOCH, NAME_SERVER_TIME,
+    GetTopicStatsInfoRequest, HEARTBEAT_TIMEOUT_FIELD, HandOverRequest, HandOverResponse,
+    MASTER_ADDRESS_FIELD, MASTER_EPOCH, NAME_SERVER_COUNT_FIELD, NAME_SERVER_TIME,
     QueryConsumerOffsetRequest, QueryDataVersionRequest, QueryDataVersionResponse, REPLACED_MASTER,
     REVEAL_PASSWORDS, ReadLogRequest, RegisterBrokerRequest, RegisterBrokerResponse,
-    ReportMemberRequest, ReportMemberResponse, TAKES_PARTS, UnRegisterBrokerRequest,
+    ReportMemberRequest, ReportMemberResponse, STARTED_MS_AGO_FIELD, STRICT_END_FIELD, TAKES_PARTS,
+    UnRegisterBrokerRequest,
 };
-use minimq_protocol::internal::catalog::map::announces_catalog;
-use minimq_protocol::internal::catalog::sets::MembershipReport;
-use minimq_protocol::internal::fingerprint::FINGERPRINT_FIELD;
-use minimq_protocol::internal::gateway::{ACCESS_ADDRESS, OPEN_ACCESS_FIELD};
-use minimq_protocol::internal::member_health::{
+use minimq_protocol::replication::member_health::{
     HEALTH_FIELD, UNHEALTHY_MEMBERS_FIELD, UnhealthyMembers,
 };
-use minimq_protocol::internal::{
-    HEARTBEAT_TIMEOUT_FIELD, MASTER_ADDRESS_FIELD, NAME_SERVER_COUNT_FIELD, STARTED_MS_AGO_FIELD,
-    STRICT_END_FIELD,
-};
-use minimq_remoting::Client;
-use minimq_remoting::internal::{NameServers, local_address};
+use minimq_remoting::{Client, NameServers, local_address};
 use tokio::net::TcpStream;
 
+use super::epoch_history;
+use super::name_servers::ConfiguredNameServers;
 use crate::base::{
     Call, HeartbeatAnswer, HeartbeatExtras, LogHistory, LogStream, MasterTable, PeerError, Peers,
     RegistrationAnswer, RegistrationExtras, Target, TopicReader, TopicReaders,
 };
 use crate::config::BrokerConfig;
-
-use super::epoch_history;
-use super::name_servers::ConfiguredNameServers;
 
 /// A field of the answer to `GET_DEPLOYED_FILTERS`: how many filter attachments were left out, because the caller may
 /// not see them.

@@ -8,13 +8,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use minimq_protocol::code::response;
-use minimq_protocol::internal::verdicts::{MAX_CACHED_MODULES, STILL_COMPILING};
+use minimq_protocol::filter::verdicts::{MAX_CACHED_MODULES, STILL_COMPILING};
 use minimq_remoting::Connection;
 
+use super::filter_servers::load;
 use crate::clients::FilterServerRegistry;
 use crate::state::DeployedFilterTable;
-
-use super::filter_servers::load;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use minimq_common::acl::internal::AccessLevel;
+use minimq_common::acl::AccessLevel;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::CheckTransactionStateRequest;
 use minimq_protocol::message::MessageView;
-use minimq_protocol::message_id::OffsetId;
-use minimq_protocol::properties::{PropertiesBuf, name as property};
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::message::properties::{PropertiesBuf, name as property};
 use minimq_store::AppendResult;
 
 use crate::base::Identity;

@@ -20,9 +20,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use minimq_protocol::body::BrokerData;
-use minimq_protocol::internal::MASTER_ID;
-use minimq_protocol::internal::catalog::entries::SetState;
+use minimq_protocol::body::{BrokerData, MASTER_ID};
+use minimq_protocol::catalog::entries::SetState;
 use minimq_protocol::{name, perm};
 use tokio::task::JoinError;
 use tokio::time::Instant;

@@ -13,21 +13,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_archive::KeyQuery;
-use minimq_common::acl::internal::{AccessLevel, Rights, is_retry_or_dlq_topic};
-use minimq_protocol::internal::locate::{
+use minimq_common::acl::{AccessLevel, Rights, is_retry_or_dlq_topic};
+use minimq_protocol::report::locate::{
     FailedDelivery, LocateQuery, Location, Locations, Stage, original_message_key,
 };
 use minimq_protocol::{Command, MessageView, name};
 use minimq_store::ReadError;
-use minimq_store::internal::offsets_with_key;
 use tokio::time::Instant;
-
-use crate::base::Refusal;
-use crate::log::records::message_at;
-use crate::services::Broker;
 
 use super::super::context::{Handled, success};
 use super::states::{RecordState, WAITING_TOPICS, group_states};
+use crate::base::Refusal;
+use crate::log::records::message_at;
+use crate::services::Broker;
 
 /// Maximum number of records that one request reads from the log.
 const MAX_CANDIDATES: usize = 4096;
@@ -124,8 +122,7 @@ impl Search<'_> {
                 break;
             }
             let (key, times) = (&self.query.key, begin_ms..=self.end_ms(topic));
-            offsets.extend(offsets_with_key(
-                store,
+            offsets.extend(store.reader().offsets_with_key(
                 topic,
                 key,
                 times,

@@ -5,16 +5,15 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use minimq_archive::KeyQuery;
-use minimq_common::acl::internal::{AccessLevel, Rights};
+use minimq_common::acl::{AccessLevel, Rights};
 use minimq_protocol::code::response;
 use minimq_protocol::header::{QueryMessageRequest, QueryMessageResponse, ViewMessageRequest};
 use minimq_protocol::{Command, MessageView};
 use minimq_store::{QueryResult, StoreError};
 
+use super::super::context::{Handled, success};
 use crate::base::Refusal;
 use crate::services::Broker;
-
-use super::super::context::{Handled, success};
 
 /// Maximum bytes of messages in one answer: the largest frame, less its header.
 const MAX_ANSWER_BYTES: usize = 16_000_000;

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeSet;
 
-use minimq_common::acl::internal::Rights;
+use minimq_common::acl::Rights;
 use minimq_protocol::body::MessageModel;
-use minimq_protocol::hash::tags_code;
-use minimq_protocol::internal::locate::{Consumption, GroupState, Stage};
-use minimq_protocol::properties::name as property;
-use minimq_protocol::timer::{added, stored_due_ms};
+use minimq_protocol::message::hash::tags_code;
+use minimq_protocol::message::properties::name as property;
+use minimq_protocol::message::timer::{added, stored_due_ms};
+use minimq_protocol::report::locate::{Consumption, GroupState, Stage};
 use minimq_protocol::{MessageView, name};
 
 use crate::base::Refusal;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use minimq_protocol::code::response;
 use minimq_protocol::header::{SendMessageAnswer, SendMessageRefusal};
-use minimq_protocol::internal::dedup::SendAnswer;
-use minimq_protocol::message_id::MAX_ID_LEN;
+use minimq_protocol::message::dedup::SendAnswer;
+use minimq_protocol::message::id::MAX_ID_LEN;
 use minimq_protocol::{Command, RequestId};
 use minimq_remoting::DeferredAnswers;
 

@@ -5,11 +5,12 @@
 use std::mem::take;
 use std::net::SocketAddr;
 
-use minimq_protocol::properties::{Properties, name as property};
+use minimq_protocol::message::properties::{Properties, name as property};
 use minimq_remoting::Connection;
 use minimq_store::{AppendOutcome, AppendResult};
 use tokio::time::Instant;
 
+use super::acknowledge::StoredSend;
 use crate::base::Refusal;
 use crate::config::BrokerConfig;
 use crate::dedup::Skipped;
@@ -18,8 +19,6 @@ use crate::produce::{Confirmation, Plan, Planner, SendMessage};
 use crate::requests::context::{Planned, SendRequest, StoreBuffers};
 use crate::services::Broker;
 use crate::statistics::ReadTimer;
-
-use super::acknowledge::StoredSend;
 
 /// A scratch buffer with a larger capacity is freed instead of reused.
 const MAX_REUSED_BYTES: usize = 256 * 1024;

@@ -11,18 +11,17 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     ReplyMessageRequest, SendMessageRefusal, SendMessageRequest, SendMessageResponse,
 };
-use minimq_protocol::message_id::OffsetId;
-use minimq_protocol::properties::{Properties, name as property};
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::message::properties::{Properties, name as property};
 use minimq_store::{AppendMessage, AppendResult, Author};
 
+use super::super::context::{RequestContext, reserve_request_bytes};
+use super::quota::{REFUSAL_DELAY, limit_reply};
 use crate::base::{Refusal, spawn};
 use crate::log::records::{append_one, with_properties};
 use crate::produce::rewrite;
 use crate::services::Broker;
 use crate::waiting::refuse_timer;
-
-use super::super::context::{RequestContext, reserve_request_bytes};
-use super::quota::{REFUSAL_DELAY, limit_reply};
 
 /// Message id of a reply that was pushed and not stored.
 const NOT_STORED: &str = "0";

@@ -12,23 +12,23 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_common::acl::internal::{UserError, Users};
-use minimq_protocol::acl_signature::{ACCESS_KEY, SigningKey};
+use minimq_common::acl::{UserError, Users};
+use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
+use minimq_protocol::gateway::Source;
 use minimq_protocol::header::ForwardUserChangeRequest;
-use minimq_protocol::internal::gateway::Source;
 use minimq_protocol::refusal::RefusalKind;
-use minimq_protocol::{Command, frame};
+use minimq_protocol::wire::frame;
+use minimq_protocol::wire::signature::{ACCESS_KEY, SigningKey};
 
+use super::access_control;
+use super::edit::Edit;
 use crate::base::{Peer, Refusal, may_block};
 use crate::ha::RequestHash;
 use crate::log::PendingChange;
 use crate::requests::access;
 use crate::requests::context::{Handled, PendingResponse, RequestContext, success};
 use crate::services::Broker;
-
-use super::access_control;
-use super::edit::Edit;
 
 /// Field of the master's answer to an envelope: the revision of the user table that includes the change. Absent if the
 /// master has ACL 2.0 off.

@@ -1,8 +1,7 @@
 //! Applies one admin request of ACL 2.0 to a table of users and policies. The caller persists and replicates the
 //! result.
 
-use minimq_common::acl::AccessControl;
-use minimq_common::acl::internal::{UserError, Users};
+use minimq_common::acl::{AccessControl, UserError, Users};
 use minimq_protocol::Command;
 use minimq_protocol::body::{AclInfo, KvTable, UserInfo};
 use minimq_protocol::code::request;

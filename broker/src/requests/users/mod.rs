@@ -6,8 +6,9 @@ mod edit;
 
 use std::sync::Arc;
 
-use minimq_common::acl::AccessControl;
-use minimq_common::acl::internal::UserError;
+pub(super) use change::{change, change_for_slave, may_be_repeat};
+use edit::username;
+use minimq_common::acl::{AccessControl, UserError};
 use minimq_protocol::Command;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
@@ -15,13 +16,9 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::json::{self, Flavour, ToJson};
 
+use super::context::{Handled, success};
 use crate::base::Refusal;
 use crate::services::Broker;
-
-use super::context::{Handled, success};
-
-pub(super) use change::{change, change_for_slave, may_be_repeat};
-use edit::username;
 
 fn access_control(broker: &Broker) -> Result<&AccessControl, UserError> {
     broker.access.as_deref().ok_or_else(UserError::switched_off)

@@ -6,10 +6,10 @@ use minimq_protocol::code::request;
 use minimq_protocol::header::{
     RecallMessageRequest, SendMessageRequest, SendMessageRequestV2, SendMessageResponse,
 };
-use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::message::properties::{PropertiesBuf, name as property};
+use minimq_protocol::message::sys_flag::message as message_flag;
 use minimq_protocol::name::AUTO_CREATE_TOPIC;
-use minimq_protocol::properties::{PropertiesBuf, name as property};
-use minimq_protocol::sys_flag::message as message_flag;
 
 use crate::simulation::client::Client;
 use crate::simulation::host::{DELAY_LEVELS_MS, START_MS};

@@ -9,22 +9,20 @@ use minimq_protocol::body::{ConsumerData, HeartbeatData, SubscriptionData, Topic
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     ConsumerSendMsgBackRequest, GetMaxOffsetRequest, GetTopicConfigRequest, PullMessageRequest,
-    PullMessageResponse, QueryConsumerOffsetRequest, UpdateConsumerOffsetRequest,
+    PullMessageResponse, QueryConsumerOffsetRequest, SEEK_FIELD, UpdateConsumerOffsetRequest,
 };
-use minimq_protocol::internal::SEEK_FIELD;
+use minimq_protocol::message::sys_flag::pull as pull_flag;
 use minimq_protocol::message::{MessageView, split_records};
-use minimq_protocol::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, name};
 use minimq_remoting::CloseReason;
 
+use super::ConsumeStyle;
+use super::operators::BEYOND_THE_END;
 use crate::simulation::client::Client;
 use crate::simulation::model::{
     DEDUP_TOPIC, FILTERED_GROUP, PULL_GROUP, RECREATED_GROUP, RECREATED_TOPIC, starts_at_end,
 };
 use crate::simulation::now_ms;
-
-use super::ConsumeStyle;
-use super::operators::BEYOND_THE_END;
 
 #[derive(Clone, Copy)]
 pub(in crate::simulation) struct QueueReader<'t> {

@@ -14,10 +14,11 @@ use minimq_protocol::header::{
     AckMessageRequest, ChangeInvisibleTimeRequest, PopMessageRequest, PopMessageResponse,
     ReceiptHandle, SDK_CLIENT, SDK_PASSED_ON, SDK_PEER, STALE, UnregisterClientRequest,
 };
+use minimq_protocol::message::properties::name as property;
 use minimq_protocol::message::{MessageView, split_records};
-use minimq_protocol::properties::name as property;
 use minimq_remoting::CloseReason;
 
+use super::ConsumeStyle;
 use crate::simulation::client::{Client, OLD_TAG, Release};
 use crate::simulation::model::{
     DEDUP_TOPIC, FILTERED_GROUP, ORDERED_GROUP, RECEIVE_GROUP, RECREATED_GROUP, TOPICS,
@@ -27,8 +28,6 @@ use crate::simulation::now_ms;
 use crate::simulation::scenario::Access;
 use crate::simulation::world::QUIET_TICK;
 use crate::state::MAX_QUEUES;
-
-use super::ConsumeStyle;
 
 /// How long after its poll time a receive may be answered: the second that a proxy allows, plus one simulation tick.
 const PROXY_DEADLINE_SLACK_MS: i64 = 1_000 + QUIET_TICK.as_millis() as i64;

@@ -5,17 +5,16 @@ use futures_util::future::join_all;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
 use minimq_protocol::header::{EndTransactionRequest, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK};
-use minimq_protocol::internal::dedup::DEDUP_ID;
 use minimq_protocol::message::MessageView;
-use minimq_protocol::properties::{PropertiesBuf, name as property};
+use minimq_protocol::message::dedup::DEDUP_ID;
+use minimq_protocol::message::properties::{PropertiesBuf, name as property};
 use minimq_store::AppendResult;
 
+use super::producers::{Draft, NO_DELAY_MS, PRODUCER_GROUP};
 use crate::simulation::client::Client;
 use crate::simulation::model::{Model, number_of};
 use crate::simulation::{Shared, now_ms};
 use crate::transaction::Producers;
-
-use super::producers::{Draft, NO_DELAY_MS, PRODUCER_GROUP};
 
 /// The message property that holds a transaction's index among all transactions of the same message.
 const TRANSACTION_INDEX_PROPERTY: &str = "transaction";

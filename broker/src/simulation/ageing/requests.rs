@@ -7,15 +7,14 @@ use minimq_protocol::header::{
     CreateTopicRequest, PullMessageRequest, PullMessageResponse, SendMessageRequest,
     SendMessageRequestV2, SendMessageResponse,
 };
+use minimq_protocol::message::id::OffsetId;
 use minimq_protocol::message::split_records;
-use minimq_protocol::message_id::OffsetId;
-use minimq_protocol::sys_flag::pull as pull_flag;
+use minimq_protocol::message::sys_flag::pull as pull_flag;
 use minimq_protocol::{Command, name, perm};
 
+use super::model::{Position, ReadOutcome};
 use crate::simulation::actors::INSPECTOR_GROUP;
 use crate::simulation::client::{Answer, Client};
-
-use super::model::{Position, ReadOutcome};
 
 pub(super) const TOPIC: &str = "Ageing";
 /// Messages per batch: enough for several archive segments, and about one commit log file.

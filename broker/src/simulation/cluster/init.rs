@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 
 use minimq_protocol::Command;
+use minimq_protocol::catalog::content::Content;
+use minimq_protocol::catalog::map::{ABSENT, Entry, Opaque, Read, Version};
+use minimq_protocol::catalog::sets::{Join, MembershipReport, SetSettings};
+use minimq_protocol::catalog::setting::Kind;
 use minimq_protocol::code::request;
-use minimq_protocol::internal::catalog::content::Content;
-use minimq_protocol::internal::catalog::map::{ABSENT, Entry, Opaque, Read, Version};
-use minimq_protocol::internal::catalog::sets::{Join, MembershipReport, SetSettings};
-use minimq_protocol::internal::catalog::setting::Kind;
-
-use crate::simulation::now_ms;
 
 use super::Operator;
+use crate::simulation::now_ms;
 
 fn revision_of(version: &Option<Version>) -> i64 {
     version.as_ref().map_or(ABSENT, |version| version.revision)

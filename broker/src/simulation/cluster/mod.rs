@@ -16,7 +16,9 @@ mod topics;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt, join_all};
-use minimq_remoting::internal::CatalogClient;
+use minimq_remoting::CatalogClient;
+use model::{ClusterModel, NEVER_MS, RoleTerm, TOMBSTONE_GRACE_MS};
+use settings::Setting;
 use tokio::task::JoinHandle;
 
 use super::actors::group_request;
@@ -26,9 +28,6 @@ use super::model::FILTERED_GROUP;
 use super::scenario::Scenario;
 use super::world::{MAX_QUIET_MS, QUIET_TICK, World};
 use super::{Shared, now_ms};
-
-use model::{ClusterModel, NEVER_MS, RoleTerm, TOMBSTONE_GRACE_MS};
-use settings::Setting;
 
 const SETS: usize = 2;
 const BUSY_TICK: Duration = Duration::from_millis(100);

@@ -6,27 +6,27 @@
 use std::collections::BTreeMap;
 
 use futures_util::FutureExt;
+use minimq_protocol::Command;
+use minimq_protocol::catalog::content::Edits;
+use minimq_protocol::catalog::entries::{SetEntry, SetState, TopicEntry};
 use minimq_protocol::code::request;
 use minimq_protocol::header::{
     EndTransactionRequest, SendMessageRequest, SendMessageRequestV2, SendMessageResponse,
     TRANSACTION_COMMIT,
 };
-use minimq_protocol::internal::catalog::content::Edits;
-use minimq_protocol::internal::catalog::entries::{SetEntry, SetState, TopicEntry};
-use minimq_protocol::internal::remains::{Remains, RemainsQuery};
-use minimq_protocol::message_id::OffsetId;
-use minimq_protocol::properties::{PropertiesBuf, name as property};
-use minimq_protocol::{Command, sys_flag};
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::message::properties::{PropertiesBuf, name as property};
+use minimq_protocol::message::sys_flag;
+use minimq_protocol::report::remains::{Remains, RemainsQuery};
 use minimq_testkit::Ledger;
 
 use super::settings::Setting;
+use super::topics::{number_of, topic_request};
+use super::{ClusterRun, Operator, SETTLING_TICKS};
 use crate::simulation::actors::{ConsumeStyle, QueueReader, group_request};
 use crate::simulation::faults::{RESTARTS, heal_all, inject_random_fault};
 use crate::simulation::host::START_MS;
 use crate::simulation::{log_event, now_ms};
-
-use super::topics::{number_of, topic_request};
-use super::{ClusterRun, Operator, SETTLING_TICKS};
 
 const TOPIC: &str = "Leaving";
 const PRODUCER_GROUP: &str = "Undecided";

@@ -8,21 +8,20 @@ use minimq_protocol::Command;
 use minimq_protocol::body::{
     DeployedFilters, FilterAttachment, QuotaList, SubscriptionGroupConfig, TopicConfig,
 };
+use minimq_protocol::catalog::broker_keys::CLUSTER_FIELD;
+use minimq_protocol::catalog::content::Edits;
+use minimq_protocol::catalog::entries::{SetEntry, SetState};
+use minimq_protocol::catalog::sets::{CatalogMembership, SETS_FIELD};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
-use minimq_protocol::internal::catalog::broker_keys::CLUSTER_FIELD;
-use minimq_protocol::internal::catalog::content::Edits;
-use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
-use minimq_protocol::internal::catalog::sets::{CatalogMembership, SETS_FIELD};
-
-use crate::config::BrokerConfig;
-use crate::simulation::actors::group_request;
-use crate::simulation::model::{FILTERED_GROUP, Outcome};
-use crate::simulation::scenario::{ACCOUNT, Access, PASSWORD};
 
 use super::Operator;
 use super::model::{Attempt, RoleTerm, Write};
 use super::topics::{PERMANENT_TOPIC, topic_request};
+use crate::config::BrokerConfig;
+use crate::simulation::actors::group_request;
+use crate::simulation::model::{FILTERED_GROUP, Outcome};
+use crate::simulation::scenario::{ACCOUNT, Access, PASSWORD};
 
 /// A consumer group that is deleted and recreated, and must keep its offsets.
 pub(super) const GROUP: &str = "Watched";

@@ -7,24 +7,23 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
+use minimq_protocol::catalog::sets::{SETS_FIELD, TOMBSTONE_FIELD};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     CreateTopicRequest, QueryConsumerOffsetRequest, SendMessageRequest, SendMessageRequestV2,
     SendMessageResponse,
 };
-use minimq_protocol::internal::catalog::sets::{SETS_FIELD, TOMBSTONE_FIELD};
 use minimq_protocol::message::MessageView;
-use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::message::id::OffsetId;
 use minimq_protocol::name::AUTO_CREATE_TOPIC;
 use minimq_protocol::refusal::FORWARDED;
 use minimq_protocol::{Command, perm};
 
-use crate::simulation::actors::{ConsumeStyle, INSPECTOR_GROUP, QueueReader};
-use crate::simulation::model::Outcome;
-
 use super::Operator;
 use super::model::{Attempt, Deletion, Message};
 use super::settings::{GROUP, Setting};
+use crate::simulation::actors::{ConsumeStyle, INSPECTOR_GROUP, QueueReader};
+use crate::simulation::model::Outcome;
 
 /// The topic that is never deleted.
 pub(super) const PERMANENT_TOPIC: &str = "Lasting";

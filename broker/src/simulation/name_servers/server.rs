@@ -8,20 +8,20 @@ use std::time::Duration;
 use fastrand::Rng;
 use futures_util::future::BoxFuture;
 use minimq_common::config::{Config, Sources};
-use minimq_namesrv::NamesrvConfig;
-use minimq_namesrv::internal::{Embedding, Ending, Folder, InMemory, InNode, LogFile, Machine};
-use minimq_store::internal::{disk_after_kill, disk_without_threads};
+use minimq_namesrv::{
+    Embedding, Ending, Folder, InMemory, InNode, LogFile, Machine, NamesrvConfig,
+};
+use minimq_store::io::simulated::{disk_after_kill, disk_without_threads};
 use minimq_store::io::{Disk, DiskFile, SimulatedDisk};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::address_of;
 use crate::simulation::host::paused_runtime;
 use crate::simulation::network::{NAME_SERVERS, Network, RunningNameServer, client_at};
 use crate::simulation::scenario::{INNER_ACCOUNT, PASSWORD};
 use crate::simulation::{Shared, log_event};
-
-use super::address_of;
 
 const RAFT_FOLDER: &str = "/raft";
 const SLOW_SYNC_POLL: Duration = Duration::from_millis(10);

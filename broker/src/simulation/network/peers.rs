@@ -12,18 +12,19 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use minimq_common::config::Config;
-use minimq_common::internal::UnidentifiedConnections;
-use minimq_namesrv::internal::InMemory;
+use minimq_common::unidentified::UnidentifiedConnections;
+use minimq_namesrv::InMemory;
 use minimq_protocol::body::{BrokerData, ConsumeStats, DataVersion};
+use minimq_protocol::catalog::sets::MembershipReport;
 use minimq_protocol::code::response;
 use minimq_protocol::header::{
     FilterVersionRequest, HandOverRequest, QueryDataVersionRequest, RegisterBrokerRequest,
     ReportMemberRequest, UnRegisterBrokerRequest,
 };
-use minimq_protocol::internal::catalog::sets::MembershipReport;
-use minimq_remoting::internal::NameServers;
+use minimq_remoting::NameServers;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
+use super::{Network, endpoint_of};
 use crate::base::{
     Call, HeartbeatAnswer, HeartbeatExtras, LogHistory, LogStream, MasterTable, PeerError, Peers,
     RegistrationAnswer, RegistrationExtras, Target, TopicReader, TopicReaders,
@@ -34,8 +35,6 @@ use crate::log::records::read_bytes;
 use crate::requests::outgoing::RemotePeers;
 use crate::services::Broker;
 use crate::simulation::Shared;
-
-use super::{Network, endpoint_of};
 
 pub(in crate::simulation) struct SimulatedPeers {
     pub(in crate::simulation) local_node: usize,

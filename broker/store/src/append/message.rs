@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::sync::LazyLock;
 
 use memchr::memmem::Finder;
-use minimq_protocol::crc::BodyHash;
-use minimq_protocol::message::{BLANK_LEN, MAX_TOPIC_LEN, RecordFields};
-use minimq_protocol::properties::{
+use minimq_protocol::message::crc::BodyHash;
+use minimq_protocol::message::properties::{
     MAX_PROPERTIES_LEN, Properties, PropertiesBuf, joined_len, name,
 };
+use minimq_protocol::message::{BLANK_LEN, MAX_TOPIC_LEN, RecordFields};
 
 use crate::damage::is_torn;
 use crate::error::AppendError;

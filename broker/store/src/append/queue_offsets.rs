@@ -4,7 +4,9 @@
 use std::collections::HashMap;
 
 use minimq_protocol::message::RecordRef;
-use minimq_protocol::sys_flag::message::{TRANSACTION_COMMIT, TRANSACTION_NONE, transaction};
+use minimq_protocol::message::sys_flag::message::{
+    TRANSACTION_COMMIT, TRANSACTION_NONE, transaction,
+};
 
 /// Queue ids below this are stored in an array for each topic, because topics have few queues, numbered from 0.
 const DENSE_QUEUE_IDS: usize = 1024;

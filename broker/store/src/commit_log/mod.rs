@@ -8,7 +8,7 @@ pub(crate) mod descriptor;
 pub(crate) mod file;
 pub(crate) mod folders;
 pub(crate) mod preallocator;
-pub(crate) mod resync;
+pub mod resync;
 pub mod scanner;
 
 use std::io;

@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
+use minimq_protocol::message::properties::Soundness;
 use minimq_protocol::message::{
     BLANK_LEN, Damage, MAGIC_AT, MAGIC_BLANK, MIN_RECORD_LEN, MessageError, RecordRef,
     TOTAL_SIZE_AT, Verdict, VerifyBody, check,
 };
-use minimq_protocol::properties::Soundness;
 
 use super::CommitLog;
 use super::file::LogFile;

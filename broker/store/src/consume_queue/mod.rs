@@ -22,7 +22,7 @@ pub mod table;
 #[cfg(test)]
 mod tests;
 mod trim;
-pub(crate) mod usage;
+pub mod usage;
 
 pub(crate) use deletions::{Deletions, QueueIdsByTopic};
 pub use entry::QueueEntry;

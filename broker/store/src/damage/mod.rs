@@ -1,7 +1,7 @@
 //! Damage in the commit log: the types that describe a damaged range, and the test for torn writes.
 
 pub(crate) mod files;
-pub(crate) mod list;
+pub mod list;
 pub(crate) mod report;
 
 use std::ops::Range;

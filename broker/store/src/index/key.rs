@@ -1,7 +1,7 @@
 //! The keys under which a record is indexed: the message id that its producer assigned (`UNIQ_KEY`), and each key in
 //! its property `KEYS`.
 
-use minimq_protocol::hash::index_key_hash;
+use minimq_protocol::message::hash::index_key_hash;
 
 use crate::dispatch_record::DispatchRecord;
 

@@ -6,10 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use parking_lot::{Mutex, RwLock};
-
-use minimq_protocol::hash::index_key_hash;
+use minimq_protocol::message::hash::index_key_hash;
 use minimq_protocol::time_zone;
+use parking_lot::{Mutex, RwLock};
 
 use super::check::is_data_loss;
 use super::file::{IndexFile, QueryLimits};

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use minimq_protocol::hash::index_key_hash;
 use minimq_protocol::message::RecordRef;
-use minimq_protocol::sys_flag::message::{TRANSACTION_PREPARED, TRANSACTION_ROLLBACK};
+use minimq_protocol::message::hash::index_key_hash;
+use minimq_protocol::message::sys_flag::message::{TRANSACTION_PREPARED, TRANSACTION_ROLLBACK};
 use serde_json::Value;
 
 use super::*;

@@ -8,7 +8,7 @@
 mod linux;
 pub(crate) mod open_files;
 mod real;
-pub(crate) mod simulated;
+pub mod simulated;
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -84,7 +84,6 @@ pub trait Disk: Debug + Send + Sync {
     fn create_folder(&self, folder: &Path) -> io::Result<()>;
 
     /// As [`Self::create_folder`], but other users of the machine cannot enter a new folder.
-    #[doc(hidden)]
     fn create_private_folder(&self, folder: &Path) -> io::Result<()> {
         self.create_folder(folder)
     }
@@ -119,7 +118,6 @@ pub trait Disk: Debug + Send + Sync {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Any + Send + Sync>>;
 
     /// The caches of open files that the stores on this disk share. By default, they are shared by the whole process.
-    #[doc(hidden)]
     fn file_caches(&self) -> FileCaches {
         static OF_PROCESS: LazyLock<FileCaches> =
             LazyLock::new(|| FileCaches::new(FileLimit::OfProcess));
@@ -127,8 +125,7 @@ pub trait Disk: Debug + Send + Sync {
     }
 
     /// Whether a store on this disk starts no threads, for deterministic tests. The test then calls
-    /// [`crate::internal::do_background_work`].
-    #[doc(hidden)]
+    /// [`crate::Store::do_background_work`].
     fn is_without_threads(&self) -> bool {
         false
     }
@@ -163,23 +160,19 @@ pub trait DiskFile: Debug + Send + Sync {
     fn read_at_nowait(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
     /// As [`DiskFile::read_at`], but bypasses the page cache where the system supports that.
-    #[doc(hidden)]
     fn read_at_uncached(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.read_at(buffer, offset)
     }
 
     /// Lets the system read further ahead when it notices that the file is read in order.
-    #[doc(hidden)]
     fn expect_sequential_reads(&self) {}
 
     /// The offset from which the rest of the file is a hole, if that is known.
-    #[doc(hidden)]
     fn trailing_hole(&self) -> Option<u64> {
         None
     }
 
     /// Lets the system begin to write the changed pages to the disk. Only a sync makes them durable.
-    #[doc(hidden)]
     fn start_writeback(&self) {}
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;

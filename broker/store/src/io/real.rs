@@ -73,7 +73,7 @@ impl Disk for RealDisk {
     }
 
     fn create_private_folder(&self, folder: &Path) -> io::Result<()> {
-        minimq_common::internal::create_private_folder(folder)
+        minimq_common::private_folder::create_private_folder(folder)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
@@ -244,7 +244,7 @@ impl DiskFile for RealFile {
     }
 
     fn read_at_uncached(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        if let Some(len) = minimq_common::internal::read_uncached(&self.0, buffer, offset)? {
+        if let Some(len) = minimq_common::system::read_uncached(&self.0, buffer, offset)? {
             return Ok(len);
         }
         static LOGGED: Once = Once::new();

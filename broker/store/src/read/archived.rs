@@ -7,8 +7,8 @@ use std::fmt::Debug;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use minimq_protocol::hash::tags_code;
 use minimq_protocol::message::RecordRef;
+use minimq_protocol::message::hash::tags_code;
 
 use super::get::MAX_SCANNED;
 use super::{GetRequest, GetResult, GetStatus, MessageFilter, Reader};
@@ -81,7 +81,7 @@ pub struct TieredQueue<'a> {
 }
 
 impl Reader {
-    pub(crate) fn tiered_queue<'a>(&'a self, topic: &'a str, queue_id: i32) -> TieredQueue<'a> {
+    pub fn tiered_queue<'a>(&'a self, topic: &'a str, queue_id: i32) -> TieredQueue<'a> {
         TieredQueue {
             reader: self,
             topic,

@@ -3,9 +3,9 @@
 //! A method with a `Blocking` argument waits for the disk only with `Blocking::Allowed`. Otherwise
 //! [`ReadError::WouldBlock`] asks the caller to repeat the call where waiting is allowed.
 
-pub(crate) mod archived;
+pub mod archived;
 mod blocks;
-pub(crate) mod cursor;
+pub mod cursor;
 pub mod get;
 mod pool;
 mod query;
@@ -138,7 +138,6 @@ impl Reader {
     /// Whether a consumer at `offset` is far behind: more than `FAR_BEHIND_MESSAGES` follow, and the message is too old
     /// to be assumed cached. Returns false if the queue entry is not in memory.
     #[must_use]
-    #[doc(hidden)]
     pub fn is_far_behind(&self, topic: &str, queue_id: i32, offset: QueueOffset) -> bool {
         let (limits, mut entry_bytes) = (self.limits(), Vec::new());
         let Some(queue) = self.queues.get(topic, queue_id) else {
@@ -230,7 +229,7 @@ impl Reader {
         Ok(records)
     }
 
-    pub(crate) fn intact_records(
+    pub fn intact_records(
         &self,
         extents: &[(PhysicalOffset, usize)],
     ) -> Result<Vec<Option<Bytes>>, StoreError> {

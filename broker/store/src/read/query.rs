@@ -40,7 +40,7 @@ impl Reader {
         )
     }
 
-    pub(crate) fn offsets_with_key(
+    pub fn offsets_with_key(
         &self,
         topic: &str,
         key: &str,

@@ -103,7 +103,6 @@ impl Reader {
     /// How many entries were corrected since the store was opened. When this changes, data that a caller derived from
     /// entries may be stale.
     #[must_use]
-    #[doc(hidden)]
     pub fn corrected_entries(&self) -> u64 {
         self.log.counters.corrected_entries.load(Ordering::Acquire)
     }
@@ -113,7 +112,6 @@ impl Reader {
     ///
     /// # Errors
     /// As [`Reader::checked_entry`].
-    #[doc(hidden)]
     pub fn entries(
         &self,
         queue: &ConsumeQueue,
@@ -149,7 +147,6 @@ impl Reader {
     ///
     /// # Errors
     /// When the disk fails, another reader's rebuild takes too long, or the record may lie in a range awaiting repair.
-    #[doc(hidden)]
     pub fn checked_entry(
         &self,
         queue: &ConsumeQueue,
@@ -169,7 +166,6 @@ impl Reader {
     ///
     /// # Errors
     /// As [`Reader::checked_entry`], and while a damaged record waits for its repair.
-    #[doc(hidden)]
     pub fn checked_record(
         &self,
         queue: &ConsumeQueue,
@@ -190,7 +186,6 @@ impl Reader {
 
     /// Whether `due_ms` is a valid due time for the queue entry of `record`, a timed or delayed message.
     #[must_use]
-    #[doc(hidden)]
     pub fn may_be_due_at(&self, record: &[u8], due_ms: i64) -> bool {
         RecordRef::parse_slice(record).is_ok_and(|record| {
             DispatchRecord::of(&record, &self.delay_levels).accepts_tags_code(due_ms)

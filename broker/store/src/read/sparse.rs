@@ -18,7 +18,7 @@ impl Reader {
     /// Reads the records at these ascending log offsets and lengths, with `None` where there is no intact record. A
     /// queue entry may point to the wrong record, so the caller must pass each result to
     /// [`super::Reader::checked_record`].
-    pub(crate) fn sparse_records(
+    pub fn sparse_records(
         &self,
         extents: &[(PhysicalOffset, usize)],
     ) -> Result<Vec<Option<Bytes>>, StoreError> {

@@ -139,7 +139,6 @@ pub trait Derived {
     }
 
     /// Called for every damaged record that was once written completely, in log order.
-    #[doc(hidden)]
     fn see_damaged(&mut self, _record: &RecordRef<'_>) {}
 
     /// Whether the topic of a record was deleted since. Such a record is ignored.
@@ -159,7 +158,6 @@ pub trait Derived {
     ///
     /// # Errors
     /// When the queues of these topics cannot be removed.
-    #[doc(hidden)]
     fn undo_deletions(
         &mut self,
         _end: PhysicalOffset,

@@ -1,4 +1,4 @@
 //! Finds damage in the commit log and repairs it.
 
-pub(crate) mod check;
-pub(crate) mod end;
+pub mod check;
+pub mod end;

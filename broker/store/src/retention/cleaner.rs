@@ -45,7 +45,6 @@ pub struct CleanReport {
 }
 
 /// Lets the broker supply the ages of log files, because the store's clock may be wrong.
-#[doc(hidden)]
 pub trait FileAges: Send + Sync {
     /// The age of the file that covers these log offsets and was last written at `modified_ms`. `None` if the age is
     /// not known at present.
@@ -159,7 +158,6 @@ impl Cleaner {
     }
 
     /// From now on, `ages` decides the age of files instead of the store's clock.
-    #[doc(hidden)]
     pub fn set_ages(&self, ages: Weak<dyn FileAges>) {
         *self.ages.write() = Some(ages);
     }

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::path::PathBuf;
 
-use minimq_protocol::hash::index_key_hash;
+use minimq_protocol::message::hash::index_key_hash;
 
 use super::files::{Layout, read_at};
 use super::report::{Finding, Findings, IndexCounts};

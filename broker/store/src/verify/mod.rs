@@ -278,7 +278,7 @@ impl StoreReader {
         }
     }
 
-    pub(crate) fn obstacles_to_start(&self) -> Vec<StoreError> {
+    pub fn obstacles_to_start(&self) -> Vec<StoreError> {
         let (disk, root): (Arc<dyn Disk>, _) = (Arc::new(RealDisk), &self.root);
         let errors = [
             refuse_unfinished_restore(&*disk, root).err(),

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use minimq_protocol::hash::tags_code;
 use minimq_protocol::message::MessageView;
+use minimq_protocol::message::hash::tags_code;
 use minimq_store::commit_log::scanner::{LogScanner, Step};
 use minimq_store::{FlushDiskType, LogRead, MessageFilter, PhysicalOffset, Store};
 

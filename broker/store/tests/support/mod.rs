@@ -13,7 +13,7 @@ use std::sync::Arc;
 use minimq_store::io::{Disk, RealDisk};
 use minimq_store::recovery::{Derived, RecordPlace};
 use minimq_store::{
-    AppendMessage, AppendOutcome, DispatchRecord, FlushOutcome, LogStore, PhysicalOffset,
+    AppendMessage, AppendOutcome, Author, DispatchRecord, FlushOutcome, LogStore, PhysicalOffset,
     QueueOffset, StoreClock, StoreConfig, StoreError,
 };
 
@@ -151,7 +151,7 @@ pub fn real() -> Arc<dyn Disk> {
 
 pub fn append_one(log: &LogStore, message: AppendMessage<'_>) -> AppendOutcome {
     let mut outcomes = Vec::new();
-    log.append_blocking(&[message], &mut outcomes);
+    log.append_blocking_as(Author::Producer, &[message], &mut outcomes);
     assert_eq!(outcomes.len(), 1);
     outcomes.remove(0)
 }

@@ -1,7 +1,7 @@
 //! Lost objects: readers stop, the log fills in, and what is given up is counted.
 
 use minimq_archive::Condition;
-use minimq_broker::internal::repair_journal;
+use minimq_broker::repair_journal;
 use minimq_common::temporary::TemporaryFolder;
 
 use super::super::support::send_request;

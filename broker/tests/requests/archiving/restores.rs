@@ -1,7 +1,7 @@
 //! `mqbroker --restore-archive`.
 
 use minimq_archive::{Condition, QueueRange, TopicManifest};
-use minimq_broker::internal::restore_archive;
+use minimq_broker::restore_archive;
 use minimq_common::temporary::TemporaryFolder;
 
 use super::super::promotion::elect;
@@ -187,7 +187,8 @@ async fn a_restore_that_broke_off_must_be_repeated() {
     site.objects.set(Condition::Working);
     let local = Harness::configure(site.time.environment.clone(), &folder, &EAGER);
     let started =
-        minimq_broker::Broker::start_in(local.keys.config(), site.time.environment.clone()).await;
+        minimq_broker::Broker::start_in(local.keys.config(), site.time.environment.clone(), |_| ())
+            .await;
     assert!(started.is_err_and(|error| error.to_string().contains("run it again")));
     let (broker, _) = restored(&site, folder, &[]).await;
     assert_eq!(numbers(&broker, "T").await, [0, 1, 2]);

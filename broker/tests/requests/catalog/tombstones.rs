@@ -1,6 +1,6 @@
 //! A tombstone deletes the messages from before it, once, and no others.
 
-use minimq_protocol::internal::catalog::entries::MAX_TOMBSTONES;
+use minimq_protocol::catalog::entries::MAX_TOMBSTONES;
 
 use super::*;
 

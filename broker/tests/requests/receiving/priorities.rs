@@ -1,6 +1,6 @@
 //! Topics of type PRIORITY.
 
-use minimq_protocol::properties::name::PRIORITY;
+use minimq_protocol::message::properties::name::PRIORITY;
 
 use super::super::rocketmq5_admin::topic_with;
 use super::*;

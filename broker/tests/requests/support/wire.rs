@@ -5,12 +5,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use minimq_protocol::batch::BatchRecord;
+use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::frame::{self, Check, MAX_FRAME_LEN};
 use minimq_protocol::header::{PullMessageRequest, SendMessageRequest, SendMessageRequestV2};
 use minimq_protocol::message::MessageView;
-use minimq_protocol::{Command, sys_flag::pull as pull_flag};
+use minimq_protocol::message::batch::BatchRecord;
+use minimq_protocol::message::sys_flag::pull as pull_flag;
+use minimq_protocol::wire::frame;
+use minimq_protocol::wire::frame::{Check, MAX_FRAME_LEN};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

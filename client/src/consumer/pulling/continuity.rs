@@ -13,7 +13,7 @@ use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::PullMessageRequest;
 use minimq_protocol::message::split_records;
-use minimq_protocol::sys_flag::pull;
+use minimq_protocol::message::sys_flag::pull;
 use parking_lot::Mutex;
 
 use super::offset_store::OFFSET_TIMEOUT;

@@ -6,12 +6,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use minimq_protocol::body::MASTER_ID;
 use minimq_protocol::code::response;
-use minimq_protocol::compression::CompressionError;
 use minimq_protocol::header::PullMessageResponse;
-use minimq_protocol::internal::MASTER_ID;
-use minimq_protocol::message::{MessageError, MessageView, split_records};
-use minimq_protocol::sys_flag;
+use minimq_protocol::message::compression::CompressionError;
+use minimq_protocol::message::{MessageError, MessageView, split_records, sys_flag};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -25,8 +24,7 @@ use crate::consumer::membership::Membership;
 use crate::consumer::process_queue::ProcessQueue;
 use crate::consumer::settings::MIN_PERIOD;
 use crate::error::{Error, Result};
-use crate::message::delivery::Delivery;
-use crate::message::delivery::Recipient;
+use crate::message::delivery::{Delivery, Recipient};
 use crate::message::filter::Subscription;
 use crate::system::clock::now_ms;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minimq_protocol::body::MessageQueue;
-use minimq_protocol::internal::BY_CONSUMER_FIELD;
+use minimq_protocol::header::BY_CONSUMER_FIELD;
 
 use super::offset_file::OffsetFile;
 use crate::connection::core::Core;

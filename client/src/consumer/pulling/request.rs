@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use minimq_protocol::Command;
+use minimq_protocol::body::MASTER_ID;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{OWN_FILTER, PullMessageRequest, PullMessageResponse};
-use minimq_protocol::internal::MASTER_ID;
 use minimq_protocol::message::split_records;
-use minimq_protocol::sys_flag::pull;
+use minimq_protocol::message::sys_flag::pull;
 use tokio::time::Instant;
 
 use super::filter_servers::FilterServers;

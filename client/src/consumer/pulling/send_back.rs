@@ -4,13 +4,14 @@
 
 use std::time::Duration;
 
+use minimq_protocol::Command;
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{ConsumerSendMsgBackRequest, LAST_ERROR, error_text, with_error};
+use minimq_protocol::message::properties::{PropertiesBuf, name as property};
+use minimq_protocol::message::sys_flag;
+use minimq_protocol::message::timer::is_timer_property;
 use minimq_protocol::name::{self, CLIENT_INNER_PRODUCER_GROUP};
-use minimq_protocol::properties::{PropertiesBuf, name as property};
-use minimq_protocol::timer::is_timer_property;
-use minimq_protocol::{Command, sys_flag};
 
 use crate::connection::core::Core;
 use crate::consumer::membership::Membership;

@@ -9,16 +9,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
+use minimq_protocol::Command;
 use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     ANNOUNCES_TRIALS, BEGIN_ONLY, FETCH_AHEAD, MOST_FETCHED_AHEAD, MOST_RECEIVED, POLLING_FULL,
-    POLLING_TIMEOUT, PopMessageRequest, PopMessageResponse, TRIAL,
+    POLLING_TIMEOUT, PopMessageRequest, PopMessageResponse, QUEUE_ENDS_FIELD, STRICT_END_FIELD,
+    TRIAL,
 };
-use minimq_protocol::internal::{QUEUE_ENDS_FIELD, STRICT_END_FIELD};
-use minimq_protocol::message::split_records;
+use minimq_protocol::message::{split_records, sys_flag};
 use minimq_protocol::refusal::RefusalKind;
-use minimq_protocol::{Command, sys_flag};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -33,8 +33,7 @@ use crate::consumer::settings::{ReceiveSettings, StartFrom};
 use crate::consumer::status::ConsumerPart;
 use crate::error::answers::header_of;
 use crate::error::{Error, Result};
-use crate::message::delivery::Delivery;
-use crate::message::delivery::Recipient;
+use crate::message::delivery::{Delivery, Recipient};
 use crate::message::filter::Subscription;
 use crate::message::job::Job;
 use crate::system::clock::now_ms;

@@ -1,11 +1,11 @@
 //! Users as entries of a catalog.
 
 use minimq_protocol::body::{AclInfo, UserInfo};
-use minimq_protocol::internal::catalog::content::{Content, Edits};
-use minimq_protocol::internal::catalog::map::{Entry, Opaque};
+use minimq_protocol::catalog::content::{Content, Edits};
+use minimq_protocol::catalog::map::{Entry, Opaque};
 
 use super::BY_SUPER;
-use crate::acl::internal::{CatalogUsers, UserError, Users};
+use crate::acl::{CatalogUsers, UserError, Users};
 
 fn catalog_with(value: &str) -> Content {
     let entry = Entry::new("user/app".to_owned(), 1, Opaque(value.to_owned()));

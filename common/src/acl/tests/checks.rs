@@ -89,7 +89,7 @@ fn wrong_key_secret_body_or_field_is_refused() {
     assert_eq!(acl.ask("exampleUser", "", SEND_MESSAGE, &topic), wrong);
 
     let mut fields = vec![("topic", "TPUB"), ("AccessKey", "exampleUser")];
-    let signature = acl_signature::sign("exampleSecret", fields.iter().copied(), b"body");
+    let signature = signature::sign("exampleSecret", fields.iter().copied(), b"body");
     fields.push(("Signature", &signature));
     assert_eq!(
         acl.send("192.168.7.7", SEND_MESSAGE, &fields, b"body"),
@@ -247,7 +247,7 @@ fn heartbeats_pass_their_needs_from_the_body() {
     let acl = acl(FILE);
     let beat = |needs: Vec<Need<'static>>| {
         let fields = [("AccessKey", "exampleUser")];
-        let signature = acl_signature::sign("exampleSecret", fields, b"{}");
+        let signature = signature::sign("exampleSecret", fields, b"{}");
         let fields = [fields[0], ("Signature", signature.as_str())];
         let peer = "192.168.7.7".parse().unwrap();
         acl.control.check(

@@ -4,14 +4,16 @@
 use std::fs;
 use std::net::IpAddr;
 
+use bytes::{Bytes, BytesMut};
+use minimq_protocol::code::request::SEND_MESSAGE_V2;
+use minimq_protocol::wire::frame;
+use minimq_protocol::wire::signature::SigningKey;
+use minimq_protocol::{Command, SerializeType};
+
 use crate::acl::{
     AccessControl, AclError, AclSettings, BROKER_ADMIN_CODES, Pass, Request, needs_of,
 };
 use crate::clock::Clock;
-use bytes::{Bytes, BytesMut};
-use minimq_protocol::acl_signature::SigningKey;
-use minimq_protocol::code::request::SEND_MESSAGE_V2;
-use minimq_protocol::{Command, SerializeType, frame};
 
 const ACCOUNTS: &str = "
 accounts:

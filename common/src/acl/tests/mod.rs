@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use minimq_protocol::acl_signature;
 use minimq_protocol::code::request;
+use minimq_protocol::wire::signature;
 use proptest::prelude::*;
 use tempfile::{TempDir, tempdir};
 
@@ -98,9 +98,9 @@ impl Acl {
         fields: &[(&str, &str)],
     ) -> Result<Pass, AclError> {
         let mut fields = fields.to_vec();
-        fields.push((acl_signature::ACCESS_KEY, key));
-        let signature = acl_signature::sign(secret, fields.iter().copied(), b"body");
-        fields.push((acl_signature::SIGNATURE, &signature));
+        fields.push((signature::ACCESS_KEY, key));
+        let signature = signature::sign(secret, fields.iter().copied(), b"body");
+        fields.push((signature::SIGNATURE, &signature));
         self.send("192.168.7.7", code, &fields, b"body")
     }
 

@@ -4,7 +4,6 @@ use minimq_protocol::body::{AclInfo, UserInfo};
 use minimq_protocol::header::{CheckAccessRequest, SdkCaller};
 
 use super::*;
-use crate::acl::internal::*;
 
 fn open_users(folder: &Path, change: impl FnOnce(&mut UserSettings)) -> AccessControl {
     let mut users = UserSettings {
@@ -207,9 +206,9 @@ fn only_a_trusted_proxy_is_believed_about_the_address_of_its_client() {
 #[test]
 fn a_check_of_a_user_allocates_nothing_and_a_new_password_ends_its_callers() {
     let acl = user_with(&["Custom Allow Pub Topic:T* 10.0.0.0/8"], |_| {});
-    let key = (acl_signature::ACCESS_KEY, "u");
-    let signature = acl_signature::sign("p", [key], b"");
-    let fields = || [key, (acl_signature::SIGNATURE, &*signature)];
+    let key = (signature::ACCESS_KEY, "u");
+    let signature = signature::sign("p", [key], b"");
+    let fields = || [key, (signature::SIGNATURE, &*signature)];
     let request = Request {
         code: request::SEND_MESSAGE,
         fields,

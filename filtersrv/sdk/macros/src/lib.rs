@@ -43,9 +43,9 @@ fn export(function: TokenStream, export: &str, call: &str, extra_items: &str) ->
         "#[cfg(target_arch = \"wasm32\")] const _: () = {{
             #[unsafe(export_name = \"{export}\")]
             extern \"C\" fn minimq_filter_export() -> i32 {{
-                use ::minimq_filter_sdk::internal::DisplayResult as _;
+                use ::minimq_filter_sdk::returned::DisplayResult as _;
                 ::minimq_filter_sdk::report_panics();
-                ::minimq_filter_sdk::internal::Returned({call}).into_code()
+                ::minimq_filter_sdk::returned::Returned({call}).into_code()
             }}
             {extra_items}
         }};"

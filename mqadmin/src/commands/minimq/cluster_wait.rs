@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use minimq_client::ErrorKind;
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::MASTER_ID;
 
 use crate::connection::context::{BrokerAddress, Context};
 use crate::failure::Failure;

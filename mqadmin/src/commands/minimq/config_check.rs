@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use clap::{Args, ValueEnum};
 use minimq_common::properties_file::PropertiesFile;
-use minimq_protocol::internal::health::NEEDS_NO_SLAVE;
+use minimq_protocol::report::health::NEEDS_NO_SLAVE;
 use serde_json::json;
 
 use crate::connection::context::{BrokerAddress, Context};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueEnum};
 use minimq_client::admin::Expression;
 use minimq_client::{Delivery, Error, Filter, PullConsumer, RefusalKind};
-use minimq_common::internal::escape_line;
+use minimq_common::escape::escape_line;
 use minimq_common::shutdown::Shutdown;
 use minimq_protocol::{name, perm};
 use serde_json::json;

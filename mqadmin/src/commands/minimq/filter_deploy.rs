@@ -11,8 +11,8 @@ use minimq_client::Error;
 use minimq_client::admin::{ClusterFilters, FilterChange};
 use minimq_common::similar::most_similar;
 use minimq_protocol::body::{FilterAttachment, FilterNote};
-use minimq_protocol::internal::catalog::setting::Kind;
-use minimq_protocol::internal::on_error::OnError;
+use minimq_protocol::catalog::setting::Kind;
+use minimq_protocol::filter::on_error::OnError;
 use serde_json::json;
 
 use super::compile_notice::CompileProgress;

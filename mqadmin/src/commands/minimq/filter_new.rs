@@ -215,8 +215,8 @@ impl Template {
                     include_str!("../../../sdk/native.rs").into(),
                 ),
                 (
-                    "sdk/src/internal.rs",
-                    include_str!("../../../sdk/internal.rs").into(),
+                    "sdk/src/returned.rs",
+                    include_str!("../../../sdk/returned.rs").into(),
                 ),
                 ("sdk/macros/Cargo.toml", versioned(MACROS_MANIFEST)),
                 (

@@ -3,7 +3,7 @@
 use clap::Args;
 use minimq_client::admin::ClusterFilters;
 use minimq_protocol::body::FilterStats;
-use minimq_protocol::crc::body_crc;
+use minimq_protocol::message::crc::body_crc;
 use serde_json::json;
 
 use super::wasm::{LocalFilter, read_module};

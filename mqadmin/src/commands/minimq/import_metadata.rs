@@ -10,7 +10,7 @@ use minimq_client::Error;
 use minimq_protocol::body::{
     SubscriptionGroupConfig, SubscriptionGroupWrapper, TopicConfig, TopicConfigWrapper,
 };
-use minimq_protocol::internal::catalog::setting::Kind;
+use minimq_protocol::catalog::setting::Kind;
 use minimq_protocol::name;
 use serde_json::json;
 

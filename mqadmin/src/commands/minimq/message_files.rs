@@ -4,12 +4,12 @@ use std::io::{BufRead, Cursor, Read};
 
 use minimq_client::Message;
 use minimq_common::user_text;
-use minimq_protocol::crc::body_crc;
-use minimq_protocol::internal::dedup::{DEDUP_ID, DEDUP_MARK, id_hash};
-use minimq_protocol::internal::verdicts::FILTER_FAILED_AT;
+use minimq_protocol::filter::verdicts::FILTER_FAILED_AT;
+use minimq_protocol::message::crc::body_crc;
+use minimq_protocol::message::dedup::{DEDUP_ID, DEDUP_MARK, id_hash};
+use minimq_protocol::message::properties::{NAME_SEPARATOR, PAIR_SEPARATOR, name};
+use minimq_protocol::message::timer::is_timer_property;
 use minimq_protocol::message::{MessageView, RecordFields, RecordRef};
-use minimq_protocol::properties::{NAME_SEPARATOR, PAIR_SEPARATOR, name};
-use minimq_protocol::timer::is_timer_property;
 use serde_json::Value;
 
 use super::send_pipeline::MessageOrigin;

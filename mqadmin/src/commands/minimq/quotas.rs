@@ -3,7 +3,7 @@
 
 use clap::Args;
 use minimq_protocol::body::attribute_changes;
-use minimq_protocol::internal::catalog::setting::Kind;
+use minimq_protocol::catalog::setting::Kind;
 use serde_json::json;
 
 use crate::connection::context::Context;

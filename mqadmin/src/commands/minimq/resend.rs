@@ -8,12 +8,12 @@ use std::ops::ControlFlow;
 
 use clap::Args;
 use minimq_client::{Error, Message};
-use minimq_common::acl::internal::is_retry_or_dlq_topic;
+use minimq_common::acl::is_retry_or_dlq_topic;
 use minimq_journal::{Change, Origin, Record, RecordKind, TIMERS_PER_BLOCK};
 use minimq_protocol::message::RecordRef;
+use minimq_protocol::message::properties::name as property;
+use minimq_protocol::message::timer::{added, stored_due_ms};
 use minimq_protocol::name;
-use minimq_protocol::properties::name as property;
-use minimq_protocol::timer::{added, stored_due_ms};
 use minimq_store::RecoveryReport;
 use minimq_store::verify::StoreReader;
 use serde_json::json;

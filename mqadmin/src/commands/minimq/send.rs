@@ -11,8 +11,8 @@ use clap::Args;
 use indicatif::ProgressBar;
 use minimq_client::Error;
 use minimq_common::shutdown::Shutdown;
-use minimq_protocol::internal::dedup::DEDUP_ID;
-use minimq_protocol::properties::name::SHARDING_KEY;
+use minimq_protocol::message::dedup::DEDUP_ID;
+use minimq_protocol::message::properties::name::SHARDING_KEY;
 use serde_json::json;
 
 use super::send_input::{Delay, Envelope, Framing, Input, MAX_CHUNK_MESSAGES, Messages, Source};

@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
 use minimq_client::Message;
-use minimq_protocol::internal::dedup::DEDUP_ID;
+use minimq_protocol::message::dedup::DEDUP_ID;
 use serde::de::IgnoredAny;
 use tokio::sync::mpsc;
 

@@ -7,9 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use futures_util::{StreamExt, stream};
-use minimq_client::internal::MessageCopy;
-use minimq_client::{Error, Message, MessageQueue, Producer};
-use minimq_protocol::hash::java_string_hash;
+use minimq_client::{Error, Message, MessageCopy, MessageQueue, Producer};
+use minimq_protocol::message::hash::java_string_hash;
 
 use super::send_speed::SendSpeed;
 use crate::connection::context::Context;

@@ -11,8 +11,7 @@ use minimq_common::properties_file::PropertiesFile;
 use minimq_journal::JournalCheck;
 use minimq_protocol::message::RecordRef;
 use minimq_protocol::name::JOURNAL_TOPIC;
-use minimq_store::internal::{obstacles_to_start, verify_and_show};
-use minimq_store::verify::{ReaderOptions, StoreReader, VerifyReport};
+use minimq_store::verify::{ReaderOptions, StoreReader, VerifyReport, verify_and_show};
 use minimq_store::{RecoveryProgress, RecoveryReport, StoreError};
 use serde_json::{Value, json};
 
@@ -157,7 +156,7 @@ fn verify(store: &Store) -> Outcome {
     let journal_findings = journal.findings(report.log_min.get());
     // `start_findings` keep a broker from starting: an unfinished restore, an unusable file such as `epochs`, or a gap
     // in the journal.
-    let obstacles = obstacles_to_start(&reader).into_iter();
+    let obstacles = reader.obstacles_to_start().into_iter();
     let mut start_findings = Vec::from_iter(obstacles.map(|error| format!("no start: {error}")));
     start_findings.extend_from_slice(&journal_findings);
     let listed_start_findings = || start_findings.iter().take(MAX_LISTED_FINDINGS).cloned();

@@ -1,11 +1,10 @@
 //! Compiles and runs a WebAssembly message filter inside mqadmin. This needs the Cargo feature `filters`.
 
 use bytes::Bytes;
+pub(super) use engine::LocalFilter;
 use minimq_common::user_text;
 
 use crate::failure::Failure;
-
-pub(super) use engine::LocalFilter;
 
 /// Maximum size of a module file. It is higher than the limit of any filter server.
 const MAX_MODULE_BYTES: u64 = 16 << 20;
@@ -46,7 +45,7 @@ pub(super) fn read_module(path: &str) -> Result<Bytes, Failure> {
 /// Filter servers still apply their own limits when they compile the module.
 #[cfg(feature = "filters")]
 pub(super) fn check_module(path: &str, module: &[u8]) -> Result<(), Failure> {
-    minimq_filter_engine::internal::check(module)
+    minimq_filter_engine::check_upload(module)
         .map_err(|error| Failure::Refused(format!("{path}: {error}")))
 }
 
@@ -60,9 +59,8 @@ mod engine {
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
-    use minimq_filter_engine::internal::{Observer, observed_deployment};
     use minimq_filter_engine::{
-        CompileError, Deployment, Engine, EngineConfig, Filter, FilterContext, Instance,
+        CompileError, Deployment, Engine, EngineConfig, Filter, FilterContext, Instance, Observer,
     };
     use minimq_protocol::message::MessageView;
 
@@ -107,7 +105,8 @@ mod engine {
         /// Sets the filter's parameters. From now on, `observer` records what the filter logs and which parameters it
         /// reads.
         pub(crate) fn observed_with(mut self, parameters: BTreeMap<String, String>) -> Self {
-            let deployment = observed_deployment(parameters, self.observer.clone());
+            let deployment = minimq_filter_engine::Deployment::new(parameters)
+                .observed_by(self.observer.clone());
             self.deployment = Some(Arc::new(deployment));
             self
         }
@@ -137,7 +136,7 @@ mod engine {
                 Some(instance) => instance,
                 None => self
                     .filter
-                    .instantiate_in(self.context.clone(), self.deployment.clone())
+                    .instantiate(self.context.clone(), self.deployment.clone())
                     .map_err(|error| format!("the filter does not start: {error}"))?,
             };
             let instance = self.instance.insert(instance);

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use minimq_client::internal::{key_origins, set_cluster_key};
 use serde_json::json;
 
 use super::differences::with_value_diff;
 use super::settings::Setting;
-use crate::commands::rocketmq::brokers::updated_line;
-use crate::commands::rocketmq::brokers::{UpdateBrokerConfigArgs, config_report, update_config};
+use crate::commands::rocketmq::brokers::{
+    UpdateBrokerConfigArgs, config_report, update_config, updated_line,
+};
 use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::connection::topology::CatalogView;
@@ -46,7 +46,9 @@ pub(super) async fn describe(
         return Ok((config_report(configs, &[]), None));
     };
     let values = parse_properties(text);
-    let origins = key_origins(&cx.admin, addr)
+    let origins = cx
+        .admin
+        .key_origins(addr)
         .await?
         .map(|answer| answer.origins);
     let mut report = config_report(configs, &[]);
@@ -148,7 +150,9 @@ async fn alter_catalog(
         if RETENTION_KEYS.contains(&key.as_str()) {
             confirm_retention_change(cx, catalog, key, value).await?;
         }
-        set_cluster_key(&cx.admin, &catalog.proposer, key, value.map(String::as_str)).await?;
+        cx.admin
+            .set_cluster_key(&catalog.proposer, key, value.map(String::as_str))
+            .await?;
         let entries = ChangedEntries::BrokerKey(key);
         let ApplyOutcome {
             brokers: masters,
@@ -217,7 +221,7 @@ async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> O
     });
     let mut report = report.await?;
     let answers = cx
-        .map_concurrently(&brokers, |addr| key_origins(&cx.admin, addr))
+        .map_concurrently(&brokers, |addr| cx.admin.key_origins(addr))
         .await;
     for (addr, answer) in brokers.iter().zip(answers) {
         for (key, origin) in answer

@@ -4,12 +4,9 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use minimq_client::Credentials;
-use minimq_client::internal::catalog_client;
-use minimq_protocol::internal::catalog::entries::SetState;
-use minimq_protocol::internal::catalog::map::{
-    MAX_CATALOG_BYTES, Reason, Status, StatusQuery, Version,
-};
-use minimq_protocol::internal::catalog::setting::Kind;
+use minimq_protocol::catalog::entries::SetState;
+use minimq_protocol::catalog::map::{MAX_CATALOG_BYTES, Reason, Status, StatusQuery, Version};
+use minimq_protocol::catalog::setting::Kind;
 use serde_json::json;
 
 use crate::connection::context::Context;
@@ -185,7 +182,9 @@ const SET_COLUMNS: &[Column<SetStatus>] = &[
 async fn status(cx: &Context, args: &ClusterArgs) -> Outcome {
     let cluster = &cluster_or_only(cx, args.cluster.as_deref()).await?;
     let sets = set_statuses(cx, cluster).await?;
-    let (status, failure) = match catalog_client(&cx.admin, cluster)
+    let (status, failure) = match cx
+        .admin
+        .catalog_client(cluster)
         .status(&StatusQuery::default())
         .await
     {

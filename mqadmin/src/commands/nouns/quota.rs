@@ -1,7 +1,7 @@
 //! The verbs of `mqadmin quota`. A quota is stored as an attribute of its owner: a topic, a consumer group or a user.
 
 use clap::{Args, ValueEnum};
-use minimq_protocol::internal::attributes::{CONSUME_RATE, LOG_BYTES, SEND_BYTES, SEND_RATE};
+use minimq_protocol::settings::attributes::{CONSUME_RATE, LOG_BYTES, SEND_BYTES, SEND_RATE};
 
 use super::differences::with_value_diff;
 use super::settings::{Changes, Setting};

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use minimq_client::Error;
-use minimq_common::acl::internal::Actions;
+use minimq_common::acl::Actions;
 use minimq_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo};
 
 use super::optional_cluster;

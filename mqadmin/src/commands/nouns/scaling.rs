@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use minimq_protocol::internal::catalog::entries::SetState;
-use minimq_protocol::internal::remains::{RemainingMessages, RemainsKind, RemainsQuery};
+use minimq_protocol::catalog::entries::SetState;
+use minimq_protocol::report::remains::{RemainingMessages, RemainsKind, RemainsQuery};
 use serde_json::json;
 
 use crate::connection::context::{BrokerAddress, Context};

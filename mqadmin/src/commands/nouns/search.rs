@@ -3,8 +3,8 @@
 use clap::Args;
 use minimq_client::Delivery;
 use minimq_client::admin::MessageLookup;
-use minimq_protocol::internal::locate::{GroupState, Stage};
-use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::report::locate::{GroupState, Stage};
 use serde_json::{Value, json};
 
 use crate::commands::minimq::find::{ScanArgs, find};

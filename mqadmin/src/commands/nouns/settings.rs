@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::str::FromStr;
 
-use minimq_protocol::internal::attributes::Owner;
+use minimq_protocol::settings::attributes::Owner;
 use serde_json::{Value, json};
 
 use crate::connection::context::Context;

@@ -1,14 +1,13 @@
 //! The verbs of `mqadmin topic`.
 
 use clap::Args;
-use minimq_protocol::internal::limits::MAX_QUEUES;
 use minimq_protocol::perm;
+use minimq_protocol::settings::limits::MAX_QUEUES;
 use serde_json::{Value, json};
 
 use super::differences::with_value_diff;
-use super::scaling;
 use super::settings::{self, Changes, Setting};
-use super::{Noun, Verb, describe_report, optional_cluster, positional, search};
+use super::{Noun, Verb, describe_report, optional_cluster, positional, scaling, search};
 use crate::commands::minimq::retention::{PurgeTopicArgs, purge};
 use crate::commands::shared::lag_columns::lag_details;
 use crate::commands::shared::topic_stats;

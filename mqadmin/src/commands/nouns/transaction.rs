@@ -2,8 +2,7 @@
 
 use clap::Args;
 use minimq_client::TransactionState;
-use minimq_protocol::body::WaitingMessage;
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::{MASTER_ID, WaitingMessage};
 use serde_json::json;
 
 use super::{Noun, Verb, positional};

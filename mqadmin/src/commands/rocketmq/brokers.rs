@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::ArgAction::Set;
 use clap::Args;
+use minimq_protocol::body::MASTER_ID;
 use minimq_protocol::header::MINIMQ_VERSION;
-use minimq_protocol::internal::MASTER_ID;
 use serde_json::json;
 
 use crate::commands::minimq::status::{BROKER_COLUMNS, DROPPABLE_BROKER_COLUMNS};

@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use minimq_client::admin::ElectedMaster;
 use minimq_common::properties_file::PropertiesFile;
-use minimq_protocol::body::ReplicasInfo;
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::{MASTER_ID, ReplicasInfo};
 use serde_json::json;
 
 use super::missing_users::UsersOfSet;

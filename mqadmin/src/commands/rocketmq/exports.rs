@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use minimq_client::Error;
-use minimq_common::acl::internal::is_retry_or_dlq_topic;
-use minimq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
-use minimq_protocol::internal::MASTER_ID;
-use minimq_protocol::{name, version};
+use minimq_common::acl::is_retry_or_dlq_topic;
+use minimq_protocol::body::{MASTER_ID, SubscriptionGroupConfig, TopicConfig};
+use minimq_protocol::name;
+use minimq_protocol::wire::version;
 use serde_json::{Map, Value, json};
 
 use crate::connection::context::{BrokerAddress, Context};

@@ -9,13 +9,12 @@ use std::str::FromStr;
 use clap::ArgAction::Set;
 use clap::Args;
 use minimq_client::admin::{MessageLookup, TrackState};
-use minimq_client::internal::registered_broker_of;
 use minimq_client::{Delivery, Message};
 use minimq_protocol::body::MessageQueue;
-use minimq_protocol::internal::dedup::DEDUP_ID;
-use minimq_protocol::message_id::OffsetId;
+use minimq_protocol::message::dedup::DEDUP_ID;
+use minimq_protocol::message::id::OffsetId;
+use minimq_protocol::message::timer::is_timer_property;
 use minimq_protocol::name;
-use minimq_protocol::timer::is_timer_property;
 use serde::Serialize;
 use serde_json::json;
 
@@ -32,13 +31,12 @@ use crate::operations::sending::Stored;
 use crate::options::period::{Period, TimeRange};
 use crate::options::values::{List, WrongValue, choice, integer, within};
 use crate::output::columns::plain_cell;
+use crate::output::report::{Report, warn};
+use crate::output::text;
 use crate::queries::body::View;
 use crate::queries::failed_delivery::{FailureOutcome, failure_outcome};
 use crate::queries::messages::MAX_LOOKUP_RESULTS;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
-
-use crate::output::report::{Report, warn};
-use crate::output::text;
 
 /// Maximum number of topics that are searched for a producer's id.
 const MAX_SEARCHED_TOPICS: usize = 1000;
@@ -468,7 +466,7 @@ async fn check_cluster(
         return Ok(());
     };
     let id = message.record().message_id();
-    let registered = registered_broker_of(&cx.admin, id).await;
+    let registered = cx.admin.registered_broker_of(id).await;
     let host = registered.unwrap_or_else(|| id.host.to_string());
     let brokers = cx.list_brokers(Some(cluster)).await?;
     if brokers

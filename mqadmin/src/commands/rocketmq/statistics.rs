@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::ArgAction::Set;
 use clap::Args;
 use minimq_client::Error;
-use minimq_common::acl::internal::is_retry_or_dlq_topic;
+use minimq_common::acl::is_retry_or_dlq_topic;
 use serde_json::{Value, json};
 
 use crate::connection::context::Context;

@@ -3,23 +3,22 @@
 
 use clap::{Args, ValueEnum};
 use minimq_client::Error;
-use minimq_common::acl::internal::is_retry_or_dlq_topic;
+use minimq_common::acl::is_retry_or_dlq_topic;
 use minimq_protocol::body::TopicConfig;
 use minimq_protocol::perm;
 use serde_json::json;
 
 use crate::commands::shared::topic_stats::list_topics;
+use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
 use crate::connection::target::{SetFilter, Target};
+use crate::failure::Failure;
 use crate::operations::catalog::topics::PlacedTopic;
 use crate::operations::order_config::check_queues;
 use crate::operations::topics::{
     OrderChange, TopicDeleted, TopicUpdate, delete_topic, parse_permission,
 };
 use crate::options::values::{refuse_without, variant};
-
-use crate::connection::context::Context;
-use crate::failure::Failure;
 use crate::output::columns::{formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;

@@ -3,7 +3,7 @@
 use clap::Args;
 use minimq_client::Error;
 use minimq_protocol::body::UserInfo;
-use minimq_protocol::internal::catalog::setting::Kind;
+use minimq_protocol::catalog::setting::Kind;
 use serde_json::json;
 
 use super::acl_accounts::read_secret;

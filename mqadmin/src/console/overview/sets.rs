@@ -1,7 +1,7 @@
 //! The home page's tables of broker sets, one for each cluster that has a catalog.
 
 use maud::{Markup, html};
-use minimq_protocol::internal::catalog::entries::SetState;
+use minimq_protocol::catalog::entries::SetState;
 
 use crate::connection::context::Context;
 use crate::console::page::{Table, badge};

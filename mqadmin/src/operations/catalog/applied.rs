@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use minimq_client::{Error, ErrorKind};
-use minimq_protocol::internal::catalog::sets::{CatalogMembership, MembershipReport};
-use minimq_protocol::internal::catalog::setting::Kind;
+use minimq_protocol::catalog::sets::{CatalogMembership, MembershipReport};
+use minimq_protocol::catalog::setting::Kind;
 use tokio::time::{Instant, sleep};
 
 use crate::connection::context::Context;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use minimq_protocol::internal::catalog::entries::{FenceEntry, SetState};
-use minimq_protocol::internal::catalog::map::Version;
-use minimq_protocol::internal::catalog::setting::Kind;
+use minimq_protocol::catalog::entries::{FenceEntry, SetState};
+use minimq_protocol::catalog::map::Version;
+use minimq_protocol::catalog::setting::Kind;
 use tokio::time::{Instant, sleep};
 
 use super::edit_catalog;

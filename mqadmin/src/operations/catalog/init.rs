@@ -6,11 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use minimq_common::acl::internal::CatalogUsers;
-use minimq_protocol::internal::catalog::content::Content;
-use minimq_protocol::internal::catalog::entries::{SetEntry, SetState};
-use minimq_protocol::internal::catalog::map::{ABSENT, Entry, Version};
-use minimq_protocol::internal::catalog::setting::{Kind, Setting};
+use minimq_common::acl::CatalogUsers;
+use minimq_protocol::catalog::content::Content;
+use minimq_protocol::catalog::entries::{SetEntry, SetState};
+use minimq_protocol::catalog::map::{ABSENT, Entry, Version};
+use minimq_protocol::catalog::setting::{Kind, Setting};
 use ring::rand::{SecureRandom, SystemRandom};
 
 use super::join::{Candidate, unchecked_broker_warning, values_of};

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use minimq_protocol::Command;
+use minimq_protocol::body::MASTER_ID;
+use minimq_protocol::catalog::accounts::UserDeletions;
+use minimq_protocol::catalog::content::{Content, Edits};
+use minimq_protocol::catalog::map::{Entry, Read, Reason, Refusal, Version};
+use minimq_protocol::catalog::sets::{CatalogMembership, Join, SetSettings};
+use minimq_protocol::catalog::setting::{Kind, Setting};
 use minimq_protocol::code::request;
-use minimq_protocol::internal::MASTER_ID;
-use minimq_protocol::internal::catalog::accounts::UserDeletions;
-use minimq_protocol::internal::catalog::content::{Content, Edits};
-use minimq_protocol::internal::catalog::map::{Entry, Read, Reason, Refusal, Version};
-use minimq_protocol::internal::catalog::sets::{CatalogMembership, Join, SetSettings};
-use minimq_protocol::internal::catalog::setting::{Kind, Setting};
 use minimq_protocol::refusal::RefusalKind;
 
 use super::merge::{

@@ -9,9 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use minimq_protocol::internal::catalog::entries::{GroupEntry, Placement, TopicEntry};
-use minimq_protocol::internal::catalog::map::Opaque;
-use minimq_protocol::internal::catalog::setting::{Kind, Setting};
+use minimq_protocol::catalog::entries::{GroupEntry, Placement, TopicEntry};
+use minimq_protocol::catalog::map::Opaque;
+use minimq_protocol::catalog::setting::{Kind, Setting};
 use serde::Serialize;
 use serde_json::Value;
 

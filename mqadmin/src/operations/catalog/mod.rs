@@ -10,8 +10,8 @@ pub(crate) mod merge;
 pub(crate) mod topics;
 
 use minimq_client::Error;
-use minimq_protocol::internal::catalog::content::{Content, Edits};
-use minimq_protocol::internal::catalog::map::{Reason, Version};
+use minimq_protocol::catalog::content::{Content, Edits};
+use minimq_protocol::catalog::map::{Reason, Version};
 
 use self::applied::{ApplyOutcome, ChangedEntries, wait_until_applied};
 use crate::connection::context::Context;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use minimq_client::Error;
 use minimq_protocol::body::{Attributes, TopicConfig};
-use minimq_protocol::internal::catalog::entries::Placement;
+use minimq_protocol::catalog::entries::Placement;
 
 use super::applied::{ApplyOutcome, ChangedEntries, wait_until_applied};
 use crate::connection::context::Context;

@@ -18,7 +18,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minimq_protocol::internal::catalog::entries::{
+use minimq_protocol::catalog::entries::{
     Placement, Placements, ResizeStep, SetEntry, SetState, TopicEntry,
 };
 use minimq_protocol::perm;

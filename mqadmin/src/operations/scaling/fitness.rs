@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use minimq_protocol::internal::catalog::entries::TopicEntry;
-use minimq_protocol::internal::catalog::filters::AttachmentEntry;
-use minimq_protocol::internal::catalog::sets::MembershipReport;
-use minimq_protocol::internal::gateway::{ACCESS_ADDRESS, address_conflict};
+use minimq_protocol::catalog::entries::TopicEntry;
+use minimq_protocol::catalog::filters::AttachmentEntry;
+use minimq_protocol::catalog::sets::MembershipReport;
+use minimq_protocol::gateway::{ACCESS_ADDRESS, address_conflict};
 
 use super::session::Session;
 use crate::failure::Failure;

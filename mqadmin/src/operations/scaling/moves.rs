@@ -16,10 +16,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minimq_protocol::internal::catalog::entries::{
-    Placement, Placements, Resize, ResizeStep, TopicEntry,
-};
-use minimq_protocol::internal::remains::{RemainingMessages, Remains, RemainsQuery};
+use minimq_protocol::catalog::entries::{Placement, Placements, Resize, ResizeStep, TopicEntry};
+use minimq_protocol::report::remains::{RemainingMessages, Remains, RemainsQuery};
 
 use super::fitness::SetCapabilities;
 use super::routes::{KeyMapping, check_name_servers, store_order_configs, wait_for_routes};

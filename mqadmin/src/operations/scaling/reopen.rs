@@ -6,11 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use minimq_protocol::internal::catalog::entries::{
-    Placement, Resize, ResizeStep, SetState, TopicEntry,
-};
-use minimq_protocol::internal::limits::MAX_QUEUES;
-use minimq_protocol::internal::remains::{RemainingMessages, RemainsQuery};
+use minimq_protocol::catalog::entries::{Placement, Resize, ResizeStep, SetState, TopicEntry};
+use minimq_protocol::report::remains::{RemainingMessages, RemainsQuery};
+use minimq_protocol::settings::limits::MAX_QUEUES;
 
 use super::moves::paused_error;
 use super::session::{Session, concurrent_change_error};

@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
-use minimq_protocol::internal::catalog::entries::{Placement, Placements, ResizeStep, TopicEntry};
-use minimq_protocol::internal::limits::MAX_QUEUES;
-use minimq_protocol::internal::remains::{RemainingMessages, RemainsQuery};
+use minimq_protocol::catalog::entries::{Placement, Placements, ResizeStep, TopicEntry};
+use minimq_protocol::report::remains::{RemainingMessages, RemainsQuery};
+use minimq_protocol::settings::limits::MAX_QUEUES;
 
 use super::moves::{TopicMove, paused_error, replace_placements};
 use super::session::{ScalingArgs, Session, not_yet};

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use minimq_protocol::internal::catalog::entries::{SetEntry, SetState, TopicEntry};
-use minimq_protocol::internal::remains::{RemainingMessages, RemainsKind, RemainsQuery};
+use minimq_protocol::catalog::entries::{SetEntry, SetState, TopicEntry};
+use minimq_protocol::report::remains::{RemainingMessages, RemainsKind, RemainsQuery};
 
 use super::drain::{Direction, drain_or_resume, is_only_set};
 use super::moves::paused_error;

@@ -7,13 +7,13 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use minimq_client::internal::CatalogClient;
-use minimq_protocol::internal::MASTER_ID;
-use minimq_protocol::internal::catalog::content::{Content, Edits};
-use minimq_protocol::internal::catalog::entries::{Placements, SetEntry, SetState, TopicEntry};
-use minimq_protocol::internal::catalog::map::{Read, Reason};
-use minimq_protocol::internal::catalog::setting::{Kind, Setting};
-use minimq_protocol::internal::remains::{Remains, RemainsQuery};
+use minimq_protocol::body::MASTER_ID;
+use minimq_protocol::catalog::content::{Content, Edits};
+use minimq_protocol::catalog::entries::{Placements, SetEntry, SetState, TopicEntry};
+use minimq_protocol::catalog::map::{Read, Reason};
+use minimq_protocol::catalog::setting::{Kind, Setting};
+use minimq_protocol::report::remains::{Remains, RemainsQuery};
+use minimq_remoting::CatalogClient;
 
 use crate::connection::context::Context;
 use crate::connection::target::cluster_or_only;

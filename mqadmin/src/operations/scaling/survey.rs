@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::body::TopicFilterType;
-use minimq_protocol::internal::catalog::entries::{Placement, SetState, TopicEntry};
+use minimq_protocol::catalog::entries::{Placement, SetState, TopicEntry};
 use minimq_protocol::name;
 
 use super::fitness::SetCapabilities;

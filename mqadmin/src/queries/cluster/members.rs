@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use minimq_protocol::body::{BrokerReplicasInfo, ReplicasInfo};
-use minimq_protocol::internal::health::Deployment;
+use minimq_protocol::report::health::Deployment;
 
 use super::name_server::NameServer;
 use super::node::{Membership, Node};

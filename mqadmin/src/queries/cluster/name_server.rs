@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
-use minimq_protocol::internal::address_list;
-use minimq_protocol::internal::health::{DEPLOYMENT, Deployment};
+use minimq_protocol::report::health::{DEPLOYMENT, Deployment};
+use minimq_protocol::text::address_list;
 
 use crate::connection::context::Context;
 use crate::queries::health::Health;

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use minimq_protocol::body::HaRuntimeInfo;
+use minimq_protocol::body::{HaRuntimeInfo, MASTER_ID};
 use minimq_protocol::header::MINIMQ_VERSION;
-use minimq_protocol::internal::MASTER_ID;
-use minimq_protocol::internal::health::{
+use minimq_protocol::report::health::{
     DEPLOYMENT, Deployment, Impact, NEEDS_NO_SLAVE, PeerAddresses, Problem, ProblemKind,
     SYNC_MICROS,
 };

@@ -1,6 +1,6 @@
 //! What `mqadmin` has observed about one broker set.
 
-use minimq_protocol::internal::catalog::entries::SetState;
+use minimq_protocol::catalog::entries::SetState;
 use minimq_protocol::perm;
 
 use super::node::Node;

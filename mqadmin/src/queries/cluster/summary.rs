@@ -1,7 +1,7 @@
 //! Summarizes a cluster's state in a few sentences: how many nodes run, whether sends work, and how many more nodes may
 //! fail before sends stop.
 
-use minimq_protocol::internal::health::{Impact, ProblemKind};
+use minimq_protocol::report::health::{Impact, ProblemKind};
 
 use super::{BrokerSet, ClusterState, Layout, Node};
 use crate::output::text;

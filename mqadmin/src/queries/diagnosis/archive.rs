@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minimq_protocol::body::ArchiveStatus;
-use minimq_protocol::internal::MASTER_ID;
+use minimq_protocol::body::{ArchiveStatus, MASTER_ID};
 
 use super::{Finding, KIND_AT_RISK, KIND_UNHEALTHY, Master, Severity, finding};
 use crate::connection::context::{BrokerAddress, Context};

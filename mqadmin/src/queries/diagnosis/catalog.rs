@@ -1,10 +1,9 @@
 //! Checks the catalog. A broker's errors in applying the catalog appear in that broker's health instead.
 
-use minimq_client::internal::catalog_client;
-use minimq_protocol::internal::catalog::content::Content;
-use minimq_protocol::internal::catalog::entries::TopicEntry;
-use minimq_protocol::internal::catalog::map::{MAX_CATALOG_BYTES, StatusQuery};
-use minimq_protocol::internal::catalog::setting::Kind;
+use minimq_protocol::catalog::content::Content;
+use minimq_protocol::catalog::entries::TopicEntry;
+use minimq_protocol::catalog::map::{MAX_CATALOG_BYTES, StatusQuery};
+use minimq_protocol::catalog::setting::Kind;
 
 use super::{Finding, KIND_NOT_EXAMINED, Severity, causes, finding};
 use crate::connection::context::Context;
@@ -82,7 +81,7 @@ async fn examine_at_leader(
     state: &ClusterState,
     findings: &mut Vec<Finding>,
 ) -> Result<(), Failure> {
-    let client = catalog_client(&cx.admin, &catalog.cluster);
+    let client = cx.admin.catalog_client(&catalog.cluster);
     // The leader waits up to `LAG_TIMEOUT_MS` for these sets to apply the latest change, and reports those that do not.
     let running_sets = state.sets.iter().filter(|set| {
         catalog.state_of(&set.name).is_some()

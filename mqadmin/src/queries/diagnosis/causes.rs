@@ -1,6 +1,6 @@
 //! Separates root causes from their symptoms, so that each cause is reported once.
 
-use minimq_protocol::internal::health::{Impact, LOG_IN_DOUBT, Problem, ProblemKind};
+use minimq_protocol::report::health::{Impact, LOG_IN_DOUBT, Problem, ProblemKind};
 
 use super::{Finding, KIND_AT_RISK, KIND_NOT_EXAMINED, KIND_UNHEALTHY};
 use crate::queries::cluster::{BrokerSet, ClusterState, Elections, Layout, Node};

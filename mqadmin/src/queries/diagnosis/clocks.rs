@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use minimq_protocol::internal::CLOCK_STAT;
+use minimq_protocol::header::CLOCK_STAT;
 
 use super::{Finding, Severity, finding};
 use crate::queries::cluster::Node;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use minimq_protocol::internal::dedup::{SHORT_WINDOW, WINDOW_ATTRIBUTE};
+use minimq_protocol::message::dedup::{SHORT_WINDOW, WINDOW_ATTRIBUTE};
 use minimq_protocol::perm;
 
 use super::{Finding, Master, Severity, finding};

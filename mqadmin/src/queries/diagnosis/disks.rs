@@ -1,7 +1,7 @@
 //! Checks the disk of a node. A full, slow or hung disk can make both the broker and the name server report several
 //! problems, which are merged into one finding.
 
-use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
+use minimq_protocol::report::health::{Impact, Problem, ProblemKind};
 
 use super::{Finding, Severity, finding, reported};
 use crate::queries::cluster::Node;
@@ -89,7 +89,7 @@ pub(super) fn explains(node: &Node, problem: &Problem) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use minimq_protocol::internal::health::ProblemList;
+    use minimq_protocol::report::health::ProblemList;
 
     use super::*;
     use crate::connection::context::BrokerAddress;

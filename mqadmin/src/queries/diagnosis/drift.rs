@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::body::TopicConfig;
-use minimq_protocol::internal::catalog::broker_keys::CLUSTER_KEYS;
-use minimq_protocol::internal::dedup::WINDOW_ATTRIBUTE;
+use minimq_protocol::catalog::broker_keys::CLUSTER_KEYS;
+use minimq_protocol::message::dedup::WINDOW_ATTRIBUTE;
 use serde_json::Value;
 
 use super::replicas::differing_accounts;

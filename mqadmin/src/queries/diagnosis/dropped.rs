@@ -3,8 +3,6 @@
 
 use std::time::Duration;
 
-use minimq_client::internal::try_attached_filter;
-
 use crate::connection::context::Context;
 use crate::queries::lag::GroupLag;
 use crate::queries::one_queue::message_at;
@@ -42,7 +40,9 @@ async fn drops_whole_lag(cx: &Context, group: &str, topic: &str) -> Option<bool>
             .find(|(set, _)| *set == queue.broker_name)?;
         for offset in offsets.consumer_offset..offsets.broker_offset {
             let message = message_at(cx, queue, offset).await.ok()??;
-            if try_attached_filter(&cx.admin, addr, group, &message)
+            if cx
+                .admin
+                .try_attached_filter(addr, group, &message)
                 .await?
                 .is_delivered?
             {

@@ -1,7 +1,7 @@
 //! Finds a topic that is about to fill a disk, or that its broker refuses for that reason.
 
-use minimq_protocol::internal::attributes::LOG_BYTES;
-use minimq_protocol::internal::usage::UsageQuery;
+use minimq_protocol::report::usage::UsageQuery;
+use minimq_protocol::settings::attributes::LOG_BYTES;
 
 use super::{Finding, Master, Severity, disks, finding};
 use crate::connection::context::Context;
@@ -61,12 +61,10 @@ async fn filling_topics(cx: &Context, master: &Master<'_>, forecast: Forecast) -
     {
         return Vec::new();
     }
-    let report = minimq_client::internal::topic_usage(
-        &cx.admin,
-        &master.address.addr,
-        &UsageQuery::default(),
-    )
-    .await;
+    let report = cx
+        .admin
+        .topic_usage(&master.address.addr, &UsageQuery::default())
+        .await;
     let filling = report.unwrap_or_default().topics.into_iter().filter_map(|(topic, usage)| {
         let bytes = (usage.bytes + usage.purged_bytes).unsigned_abs();
         let quota = LOG_BYTES.number_in(&master.topics.get(&topic)?.attributes);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minimq_protocol::internal::catalog::broker_keys::CLUSTER_KEYS;
+use minimq_protocol::catalog::broker_keys::CLUSTER_KEYS;
 
 use super::{Finding, Severity, finding};
 use crate::output::text;

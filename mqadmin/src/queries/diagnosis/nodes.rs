@@ -1,6 +1,6 @@
 //! Finds brokers and nodes that are down or report problems.
 
-use minimq_protocol::internal::health::ProblemKind;
+use minimq_protocol::report::health::ProblemKind;
 
 use super::{Finding, Severity, causes, disks, finding, reported};
 use crate::queries::cluster::{BrokerSet, ClusterState, Layout, Node};

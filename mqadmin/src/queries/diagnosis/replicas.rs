@@ -3,9 +3,9 @@
 
 use minimq_common::acl::DIGEST_FIELD;
 use minimq_protocol::Command;
+use minimq_protocol::body::MASTER_ID;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::MASTER_ID;
-use minimq_protocol::internal::health::{IS_LONE_NODE, Impact, NEEDS_NO_SLAVE};
+use minimq_protocol::report::health::{IS_LONE_NODE, Impact, NEEDS_NO_SLAVE};
 
 use super::{Finding, Severity, causes, disks, finding};
 use crate::connection::context::{BrokerAddress, Context};
@@ -374,7 +374,7 @@ fn check_filter_servers(state: &ClusterState, set: &BrokerSet) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use minimq_protocol::internal::health::{ProblemKind, ProblemList};
+    use minimq_protocol::report::health::{ProblemKind, ProblemList};
 
     use super::super::server_findings;
     use super::*;

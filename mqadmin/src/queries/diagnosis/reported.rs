@@ -1,6 +1,6 @@
 //! Turns the problems that servers report about themselves into findings with a remedy.
 
-use minimq_protocol::internal::health::{Impact, Problem, ProblemKind};
+use minimq_protocol::report::health::{Impact, Problem, ProblemKind};
 
 use super::{Finding, KIND_AT_RISK, KIND_NOT_EXAMINED, KIND_UNHEALTHY, Severity, finding};
 use crate::queries::health::{Health, NEEDS_ACCOUNT};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use minimq_protocol::internal::usage::{DELETES_EARLY, DISK_ROOM, LOG_HOURS, LOG_RATE};
+use minimq_protocol::report::usage::{DELETES_EARLY, DISK_ROOM, LOG_HOURS, LOG_RATE};
 
 use crate::connection::context::Context;
 use crate::output::text;

@@ -7,8 +7,8 @@ use minimq_client::Error;
 use minimq_protocol::Command;
 use minimq_protocol::body::ConsumeStats;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::internal::WITHOUT_DROPPED_FIELD;
-use minimq_protocol::internal::lag::{GroupReport, LagQuery, LagReport};
+use minimq_protocol::header::WITHOUT_DROPPED_FIELD;
+use minimq_protocol::report::lag::{GroupReport, LagQuery, LagReport};
 
 use crate::connection::context::Context;
 

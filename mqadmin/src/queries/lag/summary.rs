@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use minimq_protocol::internal::lag::TopicLag;
+use minimq_protocol::report::lag::TopicLag;
 
 use crate::output::text;
 
@@ -155,7 +155,7 @@ impl Lag {
 
 #[cfg(test)]
 mod tests {
-    use minimq_protocol::internal::lag::Flow;
+    use minimq_protocol::report::lag::Flow;
 
     use super::*;
 

@@ -7,8 +7,9 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use minimq_protocol::message::MessageView;
-use minimq_protocol::properties::name as property;
+use minimq_protocol::message::properties::name as property;
 
+use super::{Search, Verdict};
 use crate::consume::filters::NoVerdict;
 use crate::consume::receive::delivery::Precondition;
 use crate::consume::receive::due::Due;
@@ -17,8 +18,6 @@ use crate::consume::receive::read::QueueRead;
 use crate::consume::receive::retries::origin_of;
 use crate::selector::PullFilter;
 use crate::state::{PendingRun, Step};
-
-use super::{Search, Verdict};
 
 /// Once a search is this old, each queue gets a single read, so that one backlog holds up neither other queues nor
 /// acknowledgements.

@@ -12,11 +12,11 @@
 
 use std::ops::Range;
 
+use minimq_protocol::message::properties::{PAIR_SEPARATOR, name};
 use minimq_protocol::message::{
     BLANK_LEN, MAGIC_AT, MAGIC_BLANK, MAGIC_V1, MAGIC_V2, MIN_RECORD_LEN, PHYSICAL_OFFSET_AT,
     RecordRef, SEAL_LEN, TOTAL_SIZE_AT,
 };
-use minimq_protocol::properties::{PAIR_SEPARATOR, name};
 
 use super::{Pass, is_stale};
 use crate::append::queue_offsets::QueueOffsets;

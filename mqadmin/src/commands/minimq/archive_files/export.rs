@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, Write};
 use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
-use minimq_common::internal::escape_line;
+use minimq_common::escape::escape_line;
 use minimq_protocol::MessageView;
 
 use crate::commands::shared::formats::{MAX_PLAIN_BODY_BYTES, record_json};

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use minimq_protocol::message::PHYSICAL_OFFSET_AT;
-use minimq_store::internal::intact_len;
+use minimq_store::commit_log::resync::intact_len;
 use serde_json::{Value, json};
 
 /// The length of a record's header, up to the end of the field that holds the record's log offset.
@@ -134,7 +134,7 @@ pub(super) fn damage_warning(damaged_ranges: &[Range<i64>]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use minimq_protocol::crc::BodyHash;
+    use minimq_protocol::message::crc::BodyHash;
     use minimq_protocol::message::{MAGIC_BLANK, RecordFields};
 
     use super::*;

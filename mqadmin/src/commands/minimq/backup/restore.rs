@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use futures_util::{StreamExt, stream};
-use minimq_common::acl::internal::USERS_FILE;
+use minimq_common::acl::USERS_FILE;
 use minimq_protocol::name::JOURNAL_TOPIC;
 use minimq_store::StoreError;
 use minimq_store::backup::{Restoring, UNFINISHED_LOG, catalogue_until};

@@ -5,8 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::header::{LONGEST_LOG_READ, ReadLogRequest};
-use minimq_protocol::internal::DAMAGED_FIELD;
+use minimq_protocol::header::{DAMAGED_FIELD, LONGEST_LOG_READ, ReadLogRequest};
 
 use crate::connection::context::Context;
 use crate::connection::target::broker_of_only_set;

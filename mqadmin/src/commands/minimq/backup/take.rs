@@ -14,8 +14,9 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use indicatif::ProgressBar;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
-use minimq_protocol::header::{BeginBackupResponse, ReadLogRequest};
-use minimq_protocol::internal::{BACKED_UP_FIELD, UNCONFIRMED_FIELD};
+use minimq_protocol::header::{
+    BACKED_UP_FIELD, BeginBackupResponse, ReadLogRequest, UNCONFIRMED_FIELD,
+};
 use serde_json::json;
 
 use super::files::BackupStorage;

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use minimq_common::acl::internal::USERS_FILE;
+use minimq_common::acl::USERS_FILE;
 use minimq_common::atomic_file::write_private_with_backup;
 use minimq_protocol::Command;
 use minimq_protocol::code::request;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use minimq_common::acl::internal::is_retry_or_dlq_topic;
+use minimq_common::acl::is_retry_or_dlq_topic;
 use minimq_protocol::body::{AclInfo, FilterAttachment, SubscriptionGroupConfig};
 use minimq_protocol::name;
 use serde_json::{Value, json};

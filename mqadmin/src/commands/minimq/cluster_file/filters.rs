@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use minimq_protocol::body::{FilterAttachment, FilterVersion};
-use minimq_protocol::internal::on_error::OnError;
+use minimq_protocol::filter::on_error::OnError;
 use minimq_protocol::name::{
     FILTERSRV_CONSUMER_GROUP, RETRY_PREFIX, TOOLS_CONSUMER_GROUP, is_system_group,
 };

@@ -1,9 +1,9 @@
 //! Plans the `groups` section, except for the groups' filters (see `filters.rs`).
 
 use minimq_protocol::body::SubscriptionGroupConfig;
-use minimq_protocol::internal::attributes::Owner;
-use minimq_protocol::internal::limits::check_group;
 use minimq_protocol::name;
+use minimq_protocol::settings::attributes::Owner;
+use minimq_protocol::settings::limits::check_group;
 
 use super::format::Group;
 use super::plan::{Plan, Request};

@@ -7,12 +7,11 @@ use bytes::Bytes;
 use minimq_protocol::body::{
     AclInfo, Attributes, FilterAttachment, SubscriptionGroupConfig, TopicConfig, UserInfo,
 };
-use minimq_protocol::internal::attributes::Owner;
+use minimq_protocol::settings::attributes::Owner;
 
 use super::source::Diagnostic;
 use super::state::SetState;
-use crate::connection::context::BrokerAddress;
-use crate::connection::context::Context;
+use crate::connection::context::{BrokerAddress, Context};
 use crate::connection::topology::CatalogView;
 use crate::operations::catalog::topics::PlannedConfigs;
 use crate::operations::risks::{Caller, Reaction, Risk};

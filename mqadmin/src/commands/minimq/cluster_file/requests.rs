@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::time::Duration;
 
-use minimq_client::internal::retry_while_compiling;
+use minimq_client::retry_while_compiling;
 use minimq_protocol::Command;
 use minimq_protocol::body::{GroupsToSet, TopicsToSet, attribute_changes_text};
+use minimq_protocol::catalog::entries::Placement;
+use minimq_protocol::catalog::sets::SETS_FIELD;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::FilterVersionRequest;
-use minimq_protocol::internal::catalog::entries::Placement;
-use minimq_protocol::internal::catalog::sets::SETS_FIELD;
 use minimq_protocol::refusal::RefusalKind;
 
 use super::plan::{Change, Plan, Request};

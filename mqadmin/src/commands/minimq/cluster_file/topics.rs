@@ -3,9 +3,9 @@
 use std::slice;
 
 use minimq_protocol::body::{Attributes, TopicConfig};
-use minimq_protocol::internal::attributes::Owner;
-use minimq_protocol::internal::limits::check_topic;
 use minimq_protocol::name;
+use minimq_protocol::settings::attributes::Owner;
+use minimq_protocol::settings::limits::check_topic;
 
 use super::format::Topic;
 use super::plan::{Plan, Request};

@@ -1,9 +1,9 @@
 //! Plans the `users` and `quotas` sections. Each change of a user is first applied to a scratch `Users` table. Brokers
 //! use the same type, so the change is validated and normalized as at a broker.
 
-use minimq_common::acl::internal::{UserError, Users};
+use minimq_common::acl::{UserError, Users};
 use minimq_protocol::body::{AclInfo, Attributes, PolicyEntryInfo, PolicyInfo, UserInfo};
-use minimq_protocol::internal::attributes::Owner;
+use minimq_protocol::settings::attributes::Owner;
 use serde_json::json;
 
 use super::format::{ClusterFile, PolicyEntry, User};

@@ -10,11 +10,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use minimq_protocol::internal::catalog::entries::SetEntry;
-use minimq_protocol::internal::catalog::map::Version;
-use minimq_protocol::internal::standby::LogRange;
+use minimq_protocol::catalog::entries::SetEntry;
+use minimq_protocol::catalog::map::Version;
+use minimq_protocol::replication::standby::LogRange;
 use minimq_store::backup::Restoring;
-use minimq_store::internal::read_unfinished_log;
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -252,8 +251,8 @@ fn copy_to_store(
     let mut checker = RecordChecker::new(state.file_size, state.range(), Position::AtRecordStart);
     let bar = progress_bar(state.end - state.first);
     for part in parts(state.range(), state.file_size) {
-        let bytes = read_unfinished_log(&folder.root, state.file_size, part.clone())
-            .map_err(store_failure)?;
+        let bytes =
+            Restoring::read(&folder.root, state.file_size, part.clone()).map_err(store_failure)?;
         checker.push(&bytes);
         store.write(part.start, &bytes).map_err(store_failure)?;
         bar.inc(bytes.len() as u64);

@@ -8,9 +8,8 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use minimq_protocol::Command;
 use minimq_protocol::code::request;
-use minimq_protocol::internal::standby::{LogRange, RANGE_FIELD, StandbyReport};
+use minimq_protocol::replication::standby::{LogRange, RANGE_FIELD, StandbyReport};
 use minimq_store::backup::Restoring;
-use minimq_store::internal::{read_unfinished_log, sync_restore};
 use minimq_store::io::{Disk, RealDisk};
 
 use super::super::MAX_CONCURRENT_PARTS;
@@ -233,7 +232,7 @@ impl<'f> Follower<'f> {
                 .max(state.first)
                 .max(range.first)..end;
             let read_local_tail = || {
-                read_unfinished_log(&self.folder.root, state.file_size, tail.clone())
+                Restoring::read(&self.folder.root, state.file_size, tail.clone())
                     .map_err(store_failure)
             };
             if tail.is_empty() || source.read_log(tail.clone()).await? == read_local_tail()? {
@@ -283,7 +282,7 @@ impl<'f> Follower<'f> {
 
     fn save(&self, open: &mut OpenCopy, end: i64) -> Result<(), Failure> {
         if end > open.state.end {
-            sync_restore(&open.log).map_err(store_failure)?;
+            open.log.sync().map_err(store_failure)?;
         }
         open.state.end = end;
         self.folder.save(&open.state)

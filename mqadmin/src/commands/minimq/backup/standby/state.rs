@@ -8,7 +8,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use minimq_store::backup::Restoring;
-use minimq_store::internal::{replace_file, resume_restore};
+use minimq_store::io::RealDisk;
+use minimq_store::small_file::replace_file;
 use serde::{Deserialize, Serialize};
 
 use super::super::folder::{Lock, find_unexpected_entry};
@@ -157,7 +158,7 @@ impl StandbyFolder {
 
     pub(super) fn save(&self, state: &State) -> Result<(), Failure> {
         let json = serde_json::to_vec(state).expect("a state has only texts as keys");
-        replace_file(&self.path(STATE_FILE), &json).map_err(store_failure)
+        replace_file(&RealDisk, &self.path(STATE_FILE), &json).map_err(store_failure)
     }
 
     /// Opens the log for writing, and deletes the files that the saved `state` does not need.
@@ -177,7 +178,7 @@ impl StandbyFolder {
                 let _ = std::fs::remove_file(entry.path());
             }
         }
-        resume_restore(&self.root, state.file_size, state.range()).map_err(store_failure)
+        Restoring::resume(&self.root, state.file_size, state.range()).map_err(store_failure)
     }
 
     fn queue_list_path(&self, checksum: u32) -> PathBuf {
@@ -187,7 +188,8 @@ impl StandbyFolder {
     /// Returns the checksum by which `State` refers to this list.
     pub(super) fn save_queue_list(&self, compressed: &[u8]) -> Result<u32, Failure> {
         let checksum = crc32fast::hash(compressed);
-        replace_file(&self.queue_list_path(checksum), compressed).map_err(store_failure)?;
+        replace_file(&RealDisk, &self.queue_list_path(checksum), compressed)
+            .map_err(store_failure)?;
         Ok(checksum)
     }
 

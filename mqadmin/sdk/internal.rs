@@ -1,1 +1,0 @@
-../../filtersrv/sdk/src/internal.rs

@@ -1,0 +1,1 @@
+../../filtersrv/sdk/src/returned.rs

@@ -1,0 +1,4 @@
+//! The rules for the settings of topics, groups and accounts, which brokers and tools share.
+
+pub mod attributes;
+pub mod limits;
