@@ -54,7 +54,7 @@ async fn concurrent_sends_wait_for_the_quota_of_each_broker_without_flooding_it(
     assert!(begun.elapsed() >= Duration::from_millis(1200));
     lab.stored("T", 600);
     // A producer that retried without waiting would be refused far more often than four times for each message.
-    for quota in lab.json("quotaStatus").as_array().unwrap() {
+    for quota in lab.json("quota list").as_array().unwrap() {
         assert!(quota["limited"].as_i64().unwrap() < 2400, "{quota}");
     }
 }
@@ -81,7 +81,7 @@ async fn operators_see_who_is_limited_and_the_remedy_frees_a_waiting_send() {
         .send(Message::new("T", vec![0; 4000]))
         .await
         .unwrap();
-    assert!(!lab.ok("clusterDiagnose").contains("quota"));
+    assert!(!lab.ok("cluster health").contains("quota"));
     let usual = client.producer("usual").build().await.unwrap();
     until_async("a refusal in time", async || {
         let error = usual.send(Message::new("T", "x")).await.unwrap_err();
@@ -89,7 +89,7 @@ async fn operators_see_who_is_limited_and_the_remedy_frees_a_waiting_send() {
     })
     .await;
 
-    let status = lab.json("quotaStatus");
+    let status = lab.json("quota list");
     let row = |at: usize| {
         format!(
             "{} {} {}",
@@ -115,7 +115,7 @@ async fn operators_see_who_is_limited_and_the_remedy_frees_a_waiting_send() {
     assert!(values(&text, "minimq_quota_limited_requests_total", &labels)[0] > 0.0);
 
     let waiting = tokio::spawn(async move { patient.send(Message::new("T", "x")).await });
-    let diagnosis = lab.ok("clusterDiagnose");
+    let diagnosis = lab.ok("cluster health");
     let (_, finding) = diagnosis
         .split_once("topic T at broker-a: send.bytes=1")
         .expect(&diagnosis);
@@ -139,7 +139,7 @@ async fn consumers_with_uploaded_and_deployed_filters_use_their_own_quotas() {
         cluster: builder.start().await.unwrap(),
     };
     lab.topic("T", 2);
-    lab.ok("updateAccountQuota -c DefaultCluster -u the-reader -a +consume.rate=40");
+    lab.ok("quota set user the-reader consume.rate=40 -c DefaultCluster");
     let builder = Client::builder().name_servers(lab.name_server());
     let client = builder
         .credentials(Credentials::new("the-reader", "the-secret"))

@@ -46,7 +46,7 @@ async fn asking_for_a_filter_names_the_missing_feature() {
         ),
         (
             env!("CARGO_BIN_EXE_mqadmin"),
-            &["filterTest", module, "-t", "Orders"],
+            &["filter", "test", module, "-t", "Orders"],
         ),
     ] {
         let output = Command::new(program)

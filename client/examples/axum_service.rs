@@ -1,6 +1,6 @@
 //! A web service with a consumer: `/readyz` says whether it consumes, and SIGTERM or Ctrl-C stops it cleanly.
 //!
-//! It consumes the topic `Payments`, and listens on `HTTP_ADDR` or 127.0.0.1:3000. Try `mqadmin send Payments 12.50`
+//! It consumes the topic `Payments`, and listens on `HTTP_ADDR` or 127.0.0.1:3000. Try `mqadmin topic produce Payments 12.50`
 //! and `curl -i 127.0.0.1:3000/readyz`.
 
 mod common;

@@ -1,10 +1,12 @@
-//! Translates output for plain mode, such as `#Diff` into `Lag`. Commands declare their tables as scripts expect them,
-//! mostly with the headings and codes of RocketMQ's `mqadmin`.
+//! The two wordings of output. RocketMQ's commands keep the headings, codes and phrases of its tool, because scripts
+//! parse those. All other commands, and the console, use plain words.
+//!
+//! A table that a verb shares with a stock command is declared with the stock headings, which begin with `#`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Plain mode is global, like the standard output that it applies to.
-static IS_PLAIN: AtomicBool = AtomicBool::new(false);
+/// The wording is global, like the standard output that it applies to.
+static IS_STOCK: AtomicBool = AtomicBool::new(false);
 
 /// Each plain heading, with the declared headings that it replaces. A heading that is not listed only loses its `#`.
 const HEADINGS: &[(&str, &[&str])] = &[
@@ -40,8 +42,6 @@ const HEADINGS: &[(&str, &[&str])] = &[
     ("Out Yesterday", &["#OutTotalYest"]),
     ("In Today", &["#InTotalToday"]),
     ("Out Today", &["#OutTotalToday"]),
-    ("Catalog", &["#Standing"]),
-    ("Filter", &["#Class"]),
     ("User", &["#UserName"]),
     ("Type", &["#UserType", "#PolicyType"]),
     ("Status", &["#UserStatus"]),
@@ -52,18 +52,19 @@ const HEADINGS: &[(&str, &[&str])] = &[
 ];
 
 /// Columns that a table may drop if it is too wide, the least useful first.
-pub(crate) const OPTIONAL_COLUMNS: &[&str] = &["#OffsetID", "#Hash", "#PolicyType"];
+pub(crate) const OPTIONAL_COLUMNS: &[&str] = &["Broker's ID", "Hash", "#PolicyType"];
 
 /// The names of the values of a topic's `perm`.
 pub(crate) const PERMISSIONS: &[(&str, i32)] =
     &[("read-write", 6), ("read-only", 4), ("write-only", 2)];
 
-pub(crate) fn set_plain(is_plain: bool) {
-    IS_PLAIN.store(is_plain, Ordering::Relaxed);
+/// Called before a stock command runs.
+pub(crate) fn use_stock_wording() {
+    IS_STOCK.store(true, Ordering::Relaxed);
 }
 
-pub(crate) fn is_plain_mode() -> bool {
-    IS_PLAIN.load(Ordering::Relaxed)
+pub(crate) fn is_plain() -> bool {
+    !IS_STOCK.load(Ordering::Relaxed)
 }
 
 pub(crate) fn heading(declared: &str) -> &str {
@@ -73,24 +74,24 @@ pub(crate) fn heading(declared: &str) -> &str {
     found.map_or(declared.trim_start_matches('#'), |(plain, _)| plain)
 }
 
-/// Translates a cell that holds a code word, such as `noCatalog`. Columns with user-supplied text are never translated.
+/// Translates a cell that holds a code word, such as `enable`. Columns with user-supplied text are never translated.
 pub(crate) fn cell(declared_heading: &str, text: &str) -> String {
     match (declared_heading, text) {
-        ("#Standing", "member") => "follows it",
-        ("#Standing", "noCatalog") => "has none",
-        ("#Standing", "catchingUp") => "catching up",
-        ("#Standing", "outside") => "must join",
         ("#UserStatus", "enable") => "enabled",
         ("#UserStatus", "disable") => "disabled",
         ("#Language" | "#Model", _) => return text.to_lowercase(),
-        ("#Version", _) => return Vec::from_iter(text.split(' ').map(version)).join(" "),
+        ("#Version", _) => return version(text),
         _ => text,
     }
     .to_owned()
 }
 
 /// Rewords a version: `V4_9_4/minimq-0.1.5` becomes `mini-MQ 0.1.5`, and `V4_9_4` becomes `protocol 4.9.4`.
-pub(crate) fn version(word: &str) -> String {
+pub(crate) fn version(text: &str) -> String {
+    Vec::from_iter(text.split(' ').map(version_word)).join(" ")
+}
+
+fn version_word(word: &str) -> String {
     match (word.split_once("/minimq-"), word.strip_prefix('V')) {
         (Some((_, release)), _) => format!("mini-MQ {release}"),
         (None, Some(number)) => format!("protocol {}", number.replace('_', ".")),
@@ -106,10 +107,9 @@ pub(crate) fn permission(bits: i32) -> &'static str {
     found.map_or("closed", |(word, _)| word)
 }
 
-/// Formats a setting's value. Plain mode adds units and names permissions.
+/// Formats a setting's value, with its unit or the name of its permission.
 pub(crate) fn setting(key: &str, value: &str) -> String {
     match (key, value.parse::<i32>()) {
-        _ if !is_plain_mode() => value.to_owned(),
         ("perm", Ok(bits)) => permission(bits).to_owned(),
         ("reserve.time" | "fileReservedTime", Ok(hours @ 1..)) if hours % 24 == 0 => {
             format!("{}d", hours / 24)
@@ -121,7 +121,7 @@ pub(crate) fn setting(key: &str, value: &str) -> String {
 }
 
 pub(crate) fn success_message(change: &str, addr: &str) -> String {
-    if is_plain_mode() {
+    if is_plain() {
         format!("{change}: done at {addr}")
     } else {
         format!("{change} to {addr} success.")

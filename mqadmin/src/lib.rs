@@ -27,7 +27,7 @@
 //!
 //! Running a command (`cli`, `connection`, `output`):
 //!
-//! - An *alias* is another name for a flat command: a noun's verb (`Verb::Alias`), or a single word (`ALIASES`).
+//! - An *alias* is another name for a flat command: a noun's verb (`Verb::Stock`), or a single word (`ALIASES`).
 //! - A *saved context* is a named profile of name servers, account and TLS settings. It is unrelated to `Context`, in
 //!   which a command runs.
 //! - A command's *target* is the broker or cluster that `-b` or `-c` selects.

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 #[filter]
 fn keep(message: &Message) -> Result<bool, Box<dyn Error>> {
-    // After an error, `filterAttach --on-error` decides what becomes of the message.
+    // After an error, `filter attach --on-error` decides what becomes of the message.
     let order: Value = serde_json::from_slice(&message.body()?)
         .map_err(|error| format!("the body is no JSON: {error}"))?;
     let least = message.parameter_f64("least").unwrap_or(100.0);

@@ -167,9 +167,9 @@ class Cases:
         (other / "libexec").symlink_to(self.home / "libexec")
         foreign = self.script(other, "mqnamesrv", "--listen", "127.0.0.1:9877")
         servers = {role: self.script(self.home, f"mq{role}", "-c", f"../conf/{role}.conf") for role in ("namesrv", "broker", "proxy", "filtersrv")}
-        self.admin(LOCAL, "clusterWait")
+        self.admin(LOCAL, "cluster wait")
         self.serves(LOCAL)
-        until("the filter server registers", lambda: "127.0.0.1:" in self.admin(LOCAL, "filterList"))
+        until("the filter server registers", lambda: "127.0.0.1:" in self.admin(LOCAL, "filter list"))
         until("the proxy listens", lambda: socket.create_connection(("127.0.0.1", 8081)))
         listening = [line.split()[3] for line in run("ss", "--listening", "--tcp", "--numeric", "--no-header").splitlines()]
         assert all(address.startswith("127.0.0.1:") for address in listening), listening
@@ -246,8 +246,8 @@ class Cases:
                 assert (address, outer) == ("127.0.0.1", inner)
                 ports.append(host.publish(int(outer)))
         self.serves(LOCAL, "127.0.0.1:8081")
-        assert "127.0.0.1:10920" in self.admin(LOCAL, "filterList")
-        self.admin(LOCAL, "clusterDiagnose --check --stuck 1")
+        assert "127.0.0.1:10920" in self.admin(LOCAL, "filter list")
+        self.admin(LOCAL, "cluster health --check --stuck 1")
         for process in reversed(processes):
             stop(process)
         for port in ports:
@@ -304,7 +304,7 @@ class Cases:
         self.serves(namesrv)
         proxy = f"{proxies[0].host.ip}:8081"
         self.read(proxy, "first-order")
-        until("all filter servers register", lambda: all(f"{pod.host.ip}:10920" in self.admin(namesrv, "filterList") for pod in brokers))
+        until("all filter servers register", lambda: all(f"{pod.host.ip}:10920" in self.admin(namesrv, "filter list") for pod in brokers))
         for address in (namesrv, proxy):
             refusal = run("sh", self.home / "bin/mqadmin", "topic", "produce", "Orders", "anonymous", "-n", address, status=3)
             assert "No accessKey" in refusal, refusal

@@ -40,14 +40,14 @@ fn a_returning_set_revives_no_topic_and_first_use_spreads_none_meanwhile() {
         send_one(&cluster, topic, "broker-b");
     }
     cluster.ok("updateTopic -b broker-b -t Payments -r 2 -w 2 -a +dedup.window=600");
-    let pay = "send Payments paid --property DEDUP_ID=order-17";
+    let pay = "topic produce Payments paid --property DEDUP_ID=order-17";
     cluster.ok(pay);
     cluster.stop("b");
 
     cluster.ok("deleteTopic -c DefaultCluster -t Orders");
     cluster.ok("deleteTopic -c DefaultCluster -t Gone");
     cluster.ok(&format!("{create} Orders"));
-    cluster.ok("send Orders real");
+    cluster.ok("topic produce Orders real");
     for (server, code) in [
         ("a", request::DELETE_TOPIC_IN_BROKER),
         ("n0", request::DELETE_TOPIC_IN_NAMESRV),
@@ -75,14 +75,17 @@ fn a_returning_set_revives_no_topic_and_first_use_spreads_none_meanwhile() {
 
     cluster.start("b");
     until_serving(&cluster, "b");
-    assert_eq!(cluster.ok("consume Orders --each body").trim(), "real");
+    assert_eq!(
+        cluster.ok("topic consume Orders --each body").trim(),
+        "real"
+    );
     WAIT.until("the route is gone", || {
         cluster.run("topicRoute -t Gone").status != 0
     });
     assert_eq!(stored_messages(&cluster, "Payments"), 1);
     assert_eq!(stored_messages(&cluster, "Stock"), 1);
     assert_says(
-        &cluster.run("clusterDiagnose").out,
+        &cluster.run("cluster health").out,
         &["partly deleted", "Stock"],
     );
 }

@@ -75,9 +75,9 @@ fn changes_are_made_once_and_reach_a_set_that_is_down() {
         "setConsumeMode -c DefaultCluster -g billing -t Orders -m POP",
         "createUser -b broker-a -u alice -p password-of-alice",
         "createAcl -c DefaultCluster -s User:alice -r Topic:Orders -a Pub -d Allow",
-        "updateAccountQuota -c DefaultCluster -u alice -a +send.rate=50",
-        "filterDeploy all all.wat",
-        "filterAttach all -g billing -t Orders",
+        "quota set user alice send.rate=50 -c DefaultCluster",
+        "filter deploy all all.wat",
+        "filter attach all -g billing -t Orders",
         "apply -f cluster.yaml",
         "importMetadata -c DefaultCluster metadata.json",
     ] {
@@ -182,11 +182,11 @@ fn sets_that_serve_without_a_change_are_named() {
         Command::request(request::DELETE_TOPIC_IN_BROKER).with_ext("topic", "Orders");
     assert_eq!(cluster.call("a", stock_deletion).code, response::SUCCESS);
     assert_says(
-        &cluster.ok("clusterDiagnose"),
+        &cluster.ok("cluster health"),
         &["topic Orders was deleted at broker-a, and is still at broker-b"],
     );
     cluster.ok("updateTopic -c DefaultCluster -t Orders --patch --existing");
-    assert!(!cluster.ok("clusterDiagnose").contains("partly deleted"));
+    assert!(!cluster.ok("cluster health").contains("partly deleted"));
     assert_eq!(stored_messages(&cluster, "Orders"), 1);
 
     // Only broker-b can keep messages for so long, whichever master answers first.
@@ -200,7 +200,7 @@ fn sets_that_serve_without_a_change_are_named() {
 
     cluster.ok("topic create Shrunk --queues 2");
     send_one(&cluster, "Shrunk", "broker-b");
-    cluster.ok("consume Shrunk -g reader --max 1 --idle 60");
+    cluster.ok("topic consume Shrunk -g reader --max 1 --idle 60");
     cluster.ok("sendMessage -t Shrunk -p unread -b broker-b -i 1");
     assert_says(
         &cluster.fails("topic alter Shrunk --queues 1", exit::REFUSED),
@@ -297,18 +297,18 @@ async fn tools_show_the_state_of_each_set_and_wait_for_all_but_retired_ones() {
         ],
     );
     assert!(!page.contains("MISSING"), "{page}");
-    let diagnosis = cluster.ok("clusterDiagnose");
+    let diagnosis = cluster.ok("cluster health");
     assert!(!diagnosis.contains("broker-c"), "{diagnosis}");
 
     cluster.stop("b");
     WAIT.until("the diagnosis", || {
         cluster
-            .run("clusterDiagnose")
+            .run("cluster health")
             .out
             .contains("no broker of broker-b is registered")
     });
     assert_says(
-        &cluster.fails("groupList", exit::INCOMPLETE),
+        &cluster.fails("group list", exit::INCOMPLETE),
         &["broker-b was not reached"],
     );
 }

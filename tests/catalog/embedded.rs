@@ -354,6 +354,6 @@ fn diagnosis_names_a_broker_that_is_too_old_for_the_catalog() {
     let lab = start(in_folder(folder.path()).catalog());
     // Like an old broker, a name server does not know the request for a set's standing.
     register_ghost(&lab, "old", lab.name_server());
-    let run = lab.line("clusterDiagnose");
+    let run = lab.line("cluster health");
     assert!(run.out.contains("old cannot follow a catalog"), "{run:?}");
 }

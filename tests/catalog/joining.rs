@@ -349,7 +349,7 @@ fn a_restored_store_joins_with_its_topics_and_without_its_users() {
 
     WAIT.until("the diagnosis", || {
         cluster
-            .run("clusterDiagnose")
+            .run("cluster health")
             .out
             .contains("cluster join broker-b")
     });
@@ -401,7 +401,7 @@ fn an_adoption_by_a_restored_store_revives_no_user_and_deletes_no_topic() {
     cluster.start("b");
 
     WAIT.until("the adoption", || {
-        cluster.run("archiveAdopt -b broker-b --yes").status == 0
+        cluster.run("archive adopt -b broker-b --yes").status == 0
     });
     assert_eq!(
         cluster.json("cluster status")["sets"][1]["standing"],

@@ -528,7 +528,7 @@ async fn with_access_control_visitors_of_minimq_sign_in_and_have_their_own_right
         .await
     };
     assert!(admin("updateTopic -b broker-a -t Orders"));
-    assert!(admin("send Orders confidential"));
+    assert!(admin("topic produce Orders confidential"));
     assert!(admin("createUser -b broker-a -u guest -p guest-secret"));
 
     let nobody = ask(address, "GET /", &[], "").await;

@@ -18,7 +18,7 @@ fn a_topics_page_shows_its_archive_and_leads_to_the_messages_there() {
     );
 
     leave_the_disk(&lab);
-    let status = lab.ok("archiveStatus -t T");
+    let status = lab.ok("archive describe T");
     let day = status
         .lines()
         .last()

@@ -250,7 +250,7 @@ restart_name_servers() {
   for id in 0 1 2; do
     end "n$((9876 + id))"
     elector $id
-    namesrv=127.0.0.1:$((9876 + id)) eventually admin clusterWait --brokers 3 --seconds 5
+    namesrv=127.0.0.1:$((9876 + id)) eventually admin cluster wait --brokers 3 --seconds 5
     eventually all_in_sync
   done
 }

@@ -180,7 +180,7 @@ fn a_member_that_misses_a_change_of_accounts_is_named() {
     ];
     let made = run("updateAclConfig -c DefaultCluster -a billing -s first-secret");
     assert_eq!(made.status, 0, "{made:?}");
-    let told = run("clusterDiagnose").out;
+    let told = run("cluster health").out;
     assert!(
         !told.contains("accounts differ") && !told.contains("replica away"),
         "{told}"
@@ -193,7 +193,7 @@ fn a_member_that_misses_a_change_of_accounts_is_named() {
     let away = slave.addr().to_string();
     runtime.block_on(slave.stop());
     WAIT.until("the finding of the stopped member", || {
-        let told = run("clusterDiagnose").out;
+        let told = run("cluster health").out;
         told.lines()
             .any(|line| line.contains("replica away") && line.contains(&away))
     });
@@ -205,10 +205,10 @@ fn a_member_that_misses_a_change_of_accounts_is_named() {
 
     runtime.block_on(slave.open());
     WAIT.until("the finding of the missed change", || {
-        run("clusterDiagnose").out.contains("accounts differ")
+        run("cluster health").out.contains("accounts differ")
     });
     WAIT.until("the repeated change", || run(changes[2]).status == 0);
-    let told = run("clusterDiagnose").out;
+    let told = run("cluster health").out;
     assert!(!told.contains("accounts differ"), "{told}");
     for member in &mut members {
         runtime.block_on(member.stop());

@@ -1,4 +1,4 @@
-//! `archiveList` and `archiveExport`, which need no broker.
+//! `archive list` and `archive export`, which need no broker.
 
 use serde_json::Value;
 
@@ -22,24 +22,27 @@ fn an_export_is_what_consume_writes_and_send_makes_the_same_messages_of_it() {
     for (count, body) in [(2, vec![0xff, 0, b'\n']), (3, vec![0xfe; 20_000])] {
         std::fs::write(path("body"), body).unwrap();
         lab.ok(&format!(
-            "send T -f {} --each file -c tag --property a=b",
+            "topic produce T -f {} --each file -c tag --property a=b",
             path("body")
         ));
         until_archived(&lab, count);
     }
-    let export = format!("archiveExport {} -t T", path("archive"));
+    let export = format!("archive export {} -t T", path("archive"));
     assert_eq!(bare(&format!("{export} -f {}", path("out"))).status, 0);
     let exported = std::fs::read_to_string(path("out")).unwrap();
-    assert_eq!(exported, lab.ok("consume T --each json"));
+    assert_eq!(exported, lab.ok("topic consume T --each json"));
     let compressed: i64 = 1;
     assert_eq!(
         field(&exported, "sysFlag")[2].as_i64().unwrap() & compressed,
         compressed
     );
     lab.topic("Copy", 1);
-    lab.ok(&format!("send Copy --each json -f {}", path("out")));
+    lab.ok(&format!(
+        "topic produce Copy --each json -f {}",
+        path("out")
+    ));
     lab.stored("Copy", 3);
-    let copied = lab.ok("consume Copy --each json");
+    let copied = lab.ok("topic consume Copy --each json");
     for name in [
         "id",
         "born",
@@ -73,7 +76,7 @@ fn an_export_is_what_consume_writes_and_send_makes_the_same_messages_of_it() {
     assert_eq!(field(&bare(&export).out, "queueOffset"), [0, 2]);
     for run in [
         bare(&export),
-        bare(&format!("archiveList {}", path("archive"))),
+        bare(&format!("archive list {}", path("archive"))),
     ] {
         assert!(
             run.status == exit::INCOMPLETE && run.err.contains("is damaged"),
@@ -96,14 +99,14 @@ fn the_segments_of_releases_are_listed_and_exported() {
         };
         for part in ["", "DefaultCluster", "DefaultCluster/broker-a"] {
             let archive = format!("{}/data/archive/{part}", folder.display());
-            let listed = bare(&format!("archiveList {archive} -o json"));
+            let listed = bare(&format!("archive list {archive} -o json"));
             let rows: Vec<Value> = serde_json::from_str(&listed.out).unwrap();
             assert_eq!((listed.status, rows.len()), (0, 2));
             assert!(
                 rows.iter().all(|row| row["messages"] == 6 - first),
                 "{rows:?}"
             );
-            let run = bare(&format!("archiveExport {archive} -t Archived-early"));
+            let run = bare(&format!("archive export {archive} -t Archived-early"));
             assert_eq!(field(&run.out, "queueOffset"), Vec::from_iter(first..6));
             assert_eq!(field(&run.out, "broker"), vec!["broker-a"; 6 - first]);
         }

@@ -55,7 +55,7 @@ pub(super) fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 /// The bodies of a topic by their offsets in its only queue.
 pub(super) fn bodies(lab: &Lab, topic: &str) -> Vec<(i64, String)> {
     let out = lab.ok(&format!(
-        "consume {topic} --each json --begin beginning --end now"
+        "topic consume {topic} --each json --begin beginning --end now"
     ));
     let lines = out
         .lines()
@@ -269,15 +269,17 @@ fn a_restored_broker_has_its_offsets_timers_and_filters_and_a_backup_goes_on_at_
     );
     lab.topic("T", 1);
     for number in 0..6 {
-        lab.ok(&format!("send T m{number} --property SequenceId={number}"));
+        lab.ok(&format!(
+            "topic produce T m{number} --property SequenceId={number}"
+        ));
     }
     lab.ok(&format!("backup {} -b broker-a", path("backup")));
     lab.ok("updateSubGroup -c DefaultCluster -g G -r 3");
-    lab.ok("consume T -g G --max 2 --idle 60");
-    lab.ok("send T later --after 10d");
+    lab.ok("topic consume T -g G --max 2 --idle 60");
+    lab.ok("topic produce T later --after 10d");
     std::fs::write(path("module.wat"), DIVISIBLE).unwrap();
-    lab.ok(&format!("filterDeploy divisible {}", path("module.wat")));
-    lab.ok("filterAttach divisible -g G -t T --param by=2");
+    lab.ok(&format!("filter deploy divisible {}", path("module.wat")));
+    lab.ok("filter attach divisible -g G -t T --param by=2");
     runtime()
         .block_on(lab.cluster.stop_role(Role::Broker(0)))
         .unwrap();
@@ -297,13 +299,13 @@ fn a_restored_broker_has_its_offsets_timers_and_filters_and_a_backup_goes_on_at_
     assert_eq!(bodies(&lab, "T").len(), 6);
     assert_eq!(lab.json("consumerProgress -g G")["diffTotal"], 4);
     assert_eq!(
-        lab.ok("timerList -t T").lines().count(),
+        lab.ok("timer list T").lines().count(),
         2,
         "a heading and the timer"
     );
     let filtered = WAIT
         .until("the filter", || {
-            Some(lab.line("consume T -g G --max 2 --idle 60")).filter(|run| run.status == 0)
+            Some(lab.line("topic consume T -g G --max 2 --idle 60")).filter(|run| run.status == 0)
         })
         .out;
     assert!(

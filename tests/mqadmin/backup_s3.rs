@@ -414,7 +414,7 @@ fn an_object_of_another_length_is_named() {
 fn only_the_code_and_the_message_of_a_refusal_are_shown() {
     let s3 = S3::start();
     s3.fails(|_, _| Some(Fault::Refuses(403, "SignatureDoesNotMatch")));
-    for line in ["restore s3://bucket/a none", "archiveList s3://bucket/a"] {
+    for line in ["restore s3://bucket/a none", "archive list s3://bucket/a"] {
         let run = finish(s3.command(line).env("AWS_SESSION_TOKEN", TOKEN));
         assert!(
             !run.err.contains("Canonical") && !run.err.contains(TOKEN),

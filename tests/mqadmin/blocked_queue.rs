@@ -1,4 +1,4 @@
-//! A message that blocks a queue: `clusterDiagnose`, `skipMessage` and `setQueueOffset`.
+//! A message that blocks a queue: `cluster health`, `group skip` and `group move`.
 
 use minimq_client::{Client, Filter};
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ fn blocked() -> Lab {
 /// Waits until the diagnosis names these keys, and returns its findings.
 fn until_blockers(lab: &Lab, keys: &[&str]) -> Vec<Value> {
     WAIT.until(&format!("the blockers {keys:?}"), || {
-        let run = lab.line("clusterDiagnose --stuck 1 -o json");
+        let run = lab.line("cluster health --stuck 1 -o json");
         let told: Value = serde_json::from_str(&run.out).ok()?;
         let mut found = told["findings"].as_array()?.clone();
         found.retain(|one| one["kind"] == "blocked queue");
@@ -42,7 +42,7 @@ fn a_running_group_gets_past(fault: Fault) {
     let command = command.strip_prefix("mqadmin ").unwrap();
 
     let error = lab.fails(
-        "skipMessage -g G -t T -b broker-a -i 0 --offset 0",
+        "group skip G -t T -b broker-a -i 0 --offset 0",
         exit::REFUSED,
     );
     assert!(error.contains("is at offset 1 of that queue"), "{error}");
@@ -60,17 +60,17 @@ fn a_running_group_gets_past(fault: Fault) {
     until_blockers(&lab, &["bad-b0", "bad-c1"]);
     lab.fails(command, exit::REFUSED);
 
-    lab.ok("skipMessage -g G -t T -b broker-a -i 1 --offset 0");
+    lab.ok("group skip G -t T -b broker-a -i 1 --offset 0");
     service.gets("b1", 1);
     until_blockers(&lab, &["bad-c1"]);
     dead_letters(&lab, "G", 1);
     let count = |body| service.consumed().iter().filter(|one| *one == body).count();
     assert_eq!((count("a0"), count("c0")), (1, 1));
 
-    lab.ok("setQueueOffset -g G -t T -b broker-b -i 0 --from 1 --to 0");
+    lab.ok("group move G -t T -b broker-b -i 0 --from 1 --to 0");
     service.gets("c0", 2);
     service.mend();
-    lab.ok("deadLetterReplay -g G --all");
+    lab.ok("dlq replay G --all");
     service.gets("bad-a1", 1);
     assert_eq!((count("a0"), count("bad-b0")), (1, 0));
 }
@@ -100,7 +100,7 @@ fn a_stopped_group_moves_in_one_queue_only() {
     };
     WAIT.until("the last commits", || offsets() == [1, 0, 1, 0]);
     let queue = "-g G -t T -b broker-a -i 0";
-    let done = lab.json(&format!("skipMessage {queue} --offset 1 --dead-letter"));
+    let done = lab.json(&format!("group skip {queue} --offset 1 --dead-letter"));
     assert_eq!((&done["to"], &done["online"]), (&json!(2), &json!(false)));
     assert_eq!(offsets(), [2, 0, 1, 0]);
     let letter = &dead_letters(&lab, "G", 1)[0];
@@ -111,45 +111,45 @@ fn a_stopped_group_moves_in_one_queue_only() {
             .contains("blocked its queue")
     );
     let by_address = format!("-g G -t T -b {} -i 0", lab.broker(0));
-    lab.ok(&format!("setQueueOffset {by_address} --from 2 --to 3"));
+    lab.ok(&format!("group move {by_address} --from 2 --to 3"));
     for (line, status, named) in [
         (
-            &*format!("skipMessage {queue} --offset 1"),
+            &*format!("group skip {queue} --offset 1"),
             exit::REFUSED,
             "at offset 3",
         ),
         (
-            &format!("skipMessage {queue} --offset 3"),
+            &format!("group skip {queue} --offset 3"),
             exit::NOT_FOUND,
             "at the end",
         ),
         (
-            &format!("skipMessage {queue} --offset x"),
+            &format!("group skip {queue} --offset x"),
             exit::USAGE,
             "whole number",
         ),
         (
-            &format!("setQueueOffset {queue} --from 2 --to 0"),
+            &format!("group move {queue} --from 2 --to 0"),
             exit::REFUSED,
             "not at 2",
         ),
         (
-            &format!("setQueueOffset {queue} --from 3 --to 4"),
+            &format!("group move {queue} --from 3 --to 4"),
             exit::USAGE,
             "from 0 to 3",
         ),
         (
-            "skipMessage -g G -t T -b broker-a -i 9 --offset 0",
+            "group skip G -t T -b broker-a -i 9 --offset 0",
             exit::NOT_FOUND,
             "no queue 9",
         ),
         (
-            "skipMessage -g G -t T -b broker-x -i 0 --offset 0",
+            "group skip G -t T -b broker-x -i 0 --offset 0",
             exit::NOT_FOUND,
             "broker-x",
         ),
         (
-            "skipMessage -g Nobody -t T -b broker-a -i 0 --offset 0",
+            "group skip Nobody -t T -b broker-a -i 0 --offset 0",
             exit::NOT_FOUND,
             "Nobody",
         ),
@@ -188,7 +188,7 @@ fn members_that_would_not_follow_are_refused() {
         ("UnmovedAllCG", "broadcasts"),
         ("UnmovedPullCG", "stop them"),
     ] {
-        let line = format!("setQueueOffset -g {group} -t Unmoved -b broker-a -i 0 --from 0 --to 0");
+        let line = format!("group move {group} -t Unmoved -b broker-a -i 0 --from 0 --to 0");
         WAIT.until(named, || lab.line(&line).err.contains(named));
     }
 }

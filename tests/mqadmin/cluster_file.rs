@@ -88,7 +88,7 @@ fn the_file_of_the_manual_is_applied_once_and_its_export_makes_an_equal_cluster(
 
     // The added blank makes it another module, and so a second version of the filter.
     let newer = File::new(format!("{DIVISIBLE} "));
-    lab.ok(&format!("filterDeploy sample {} {ROOT}", newer.path()));
+    lab.ok(&format!("filter deploy sample {} {ROOT}", newer.path()));
     let exported = lab.ok(&export);
     for part in [
         "reserve.time: 48",

@@ -81,8 +81,8 @@ fn a_command_has_one_connection_to_each_server_and_fewer_requests_than_groups() 
     });
     for (line, requests) in [
         ("consumerProgress", 1..20),
-        ("clusterDiagnose", 10..20),
-        ("status", 3..20),
+        ("cluster health", 10..20),
+        ("cluster describe", 3..20),
     ] {
         *name_counts.lock().unwrap() = Counts::default();
         *broker_counts.lock().unwrap() = Counts::default();

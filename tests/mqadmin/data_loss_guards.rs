@@ -16,7 +16,7 @@ fn every_way_to_a_shorter_time_counts_the_messages_and_asks() {
     let lab = with_archive(data.path());
     lab.topic("%DLQ%G", 1);
     lab.topic("Plain", 1);
-    lab.ok("send Plain one");
+    lab.ok("topic produce Plain one");
     lab.stored("Plain", 1);
     let topic = "updateTopic -c DefaultCluster -t T --patch -a";
     let key = "updateBrokerConfig -c DefaultCluster -k";
@@ -81,7 +81,7 @@ fn times_that_differ_in_a_set_are_found_and_one_command_sets_all_members() {
     let data = tempfile::tempdir().unwrap();
     let lab = start(plain().replicas(2), data.path());
     let differs = || {
-        lab.line("clusterDiagnose --stuck 1")
+        lab.line("cluster health --stuck 1")
             .out
             .contains("fileReservedTime of broker-a")
     };

@@ -1,4 +1,4 @@
-//! `deadLetterList`, `deadLetterReplay` and `deadLetterDiscard`.
+//! `dlq list`, `dlq replay` and `dlq discard`.
 
 use minimq::Role;
 use minimq_client::Client;
@@ -16,7 +16,7 @@ fn keys(letters: &[Value]) -> Vec<&str> {
 }
 
 fn diagnosed(lab: &Lab) -> Option<String> {
-    let text = lab.line("clusterDiagnose --stuck 1").out;
+    let text = lab.line("cluster health --stuck 1").out;
     let mut lines = text.lines();
     let found = lines.find_map(|line| line.strip_prefix("WARN dead letters: "));
     found.map(str::to_owned)
@@ -45,27 +45,20 @@ fn selections_at_two_brokers_are_handled_and_no_longer_count() {
         (&all[0]["topic"], &all[0]["attempts"]),
         (&json!("T"), &json!(1))
     );
-    assert_eq!(lab.json("deadLetterList -g G --max 7")["more"], true);
-    assert_eq!(
-        lab.json("deadLetterList"),
-        json!([{ "group": "G", "count": 8 }])
-    );
+    assert_eq!(lab.json("dlq list G --max 7")["more"], true);
+    assert_eq!(lab.json("dlq list"), json!([{ "group": "G", "count": 8 }]));
     service.mend();
 
     let again = format!("queryMsgById -i {} -s true", of("bad5", "offsetId"));
-    for line in [
-        "deadLetterReplay -g G --all",
-        "deadLetterDiscard -g G --all",
-        &again,
-    ] {
+    for line in ["dlq replay G --all", "dlq discard G --all", &again] {
         assert_eq!(lab.json(&format!("{line} --dry-run"))["dryRun"], true);
     }
     assert_eq!(diagnosed(&lab).unwrap(), "group G: 8 not handled");
 
-    let done = lab.json("deadLetterReplay -g G -k bad2");
+    let done = lab.json("dlq replay G -k bad2");
     assert_eq!(done, json!({ "group": "G", "count": 1, "left": 7 }));
     lab.ok(&again);
-    lab.ok(&format!("deadLetterDiscard -g G --begin {later}"));
+    lab.ok(&format!("dlq discard G --begin {later}"));
     let left = dead_letters(&lab, "G", 4);
     assert_eq!(keys(&left), ["bad1", "bad3", "bad4", "bad6"]);
     assert_eq!(diagnosed(&lab).unwrap(), "group G: 4 not handled");
@@ -81,17 +74,11 @@ fn selections_at_two_brokers_are_handled_and_no_longer_count() {
     assert_eq!(state("bad1"), "DEAD_LETTER");
 
     let ids = format!("{},{}", of("bad1", "id"), of("bad3", "offsetId"));
-    assert_eq!(
-        lab.json(&format!("deadLetterDiscard -g G -i {ids}"))["count"],
-        2
-    );
-    let line = format!("deadLetterReplay -g G --tag B --end {later}");
+    assert_eq!(lab.json(&format!("dlq discard G -i {ids}"))["count"], 2);
+    let line = format!("dlq replay G --tag B --end {later}");
     assert_eq!(lab.json(&line)["left"], 0);
-    assert_eq!(
-        (diagnosed(&lab), lab.json("deadLetterList")),
-        (None, json!([]))
-    );
-    assert_eq!(lab.json("deadLetterReplay -g G --all")["count"], 0);
+    assert_eq!((diagnosed(&lab), lab.json("dlq list")), (None, json!([])));
+    assert_eq!(lab.json("dlq replay G --all")["count"], 0);
     // A letter that was discarded by mistake can still be sent.
     lab.ok(&format!(
         "queryMsgById -i {} -s true",
@@ -105,25 +92,17 @@ fn selections_at_two_brokers_are_handled_and_no_longer_count() {
     assert_eq!(consumed, ["bad2", "bad4", "bad5", "bad6", "bad7"]);
 
     for (line, status, named) in [
-        ("deadLetterReplay -g G", exit::USAGE, "--all"),
+        ("dlq replay G", exit::USAGE, "--all"),
+        ("dlq discard G --all -k bad1", exit::USAGE, "either"),
         (
-            "deadLetterDiscard -g G --all -k bad1",
-            exit::USAGE,
-            "either",
-        ),
-        (
-            "deadLetterDiscard -g G --tag A --key=",
+            "dlq discard G --tag A --key=",
             exit::USAGE,
             "--key must not be empty",
         ),
-        (
-            "deadLetterDiscard -g G --end someday",
-            exit::USAGE,
-            "not a time",
-        ),
-        ("deadLetterReplay -g G -k bad2", exit::NOT_FOUND, "matches"),
-        ("deadLetterList -g Nobody", exit::NOT_FOUND, "Nobody"),
-        ("deadLetterList -k bad1", exit::USAGE, "need a group"),
+        ("dlq discard G --end someday", exit::USAGE, "not a time"),
+        ("dlq replay G -k bad2", exit::NOT_FOUND, "matches"),
+        ("dlq list Nobody", exit::NOT_FOUND, "Nobody"),
+        ("dlq list -k bad1", exit::USAGE, "need a group"),
     ] {
         let error = lab.fails(line, status);
         assert!(error.contains(named), "{line}: {error}");
@@ -139,7 +118,7 @@ fn a_replay_ends_although_its_letters_fail_again() {
     fill(&lab, ("Again", "broker-a", 0), "A", &bodies);
     let _service = Service::start(&lab, "AgainCG", "Again", Fault::Rejects);
     let before = dead_letters(&lab, "AgainCG", 300);
-    let line = "deadLetterReplay -g AgainCG --all";
+    let line = "dlq replay AgainCG --all";
     let (status, shown) = on_terminal(lab.name_server(), line, "y\n", false);
     assert_eq!(status, 0, "{shown}");
     assert!(shown.contains(" of 300 dead letters"), "{shown}");
@@ -152,7 +131,7 @@ fn a_replay_ends_although_its_letters_fail_again() {
             .iter()
             .all(|one| one["queueOffset"].as_i64() >= Some(300))
     );
-    assert_eq!(lab.json("deadLetterDiscard -g AgainCG --all")["count"], 300);
+    assert_eq!(lab.json("dlq discard AgainCG --all")["count"], 300);
 }
 
 #[test]
@@ -173,7 +152,7 @@ fn a_replay_to_a_group_that_does_not_read_retries_is_refused() {
     WAIT.until("the member", || {
         lab.line("consumerConnection -g PulledCG").status == 0
     });
-    let line = "deadLetterReplay -g PulledCG --tag A||B";
+    let line = "dlq replay PulledCG --tag A||B";
     assert!(
         lab.fails(line, exit::REFUSED)
             .contains("do not read its retry topic")
@@ -199,7 +178,7 @@ fn the_error_is_one_plain_line_in_the_table_and_whole_in_json() {
         client.shutdown().await;
     });
     assert_eq!(dead_letters(&lab, "ErrorCG", 1)[0]["error"], error);
-    let text = lab.ok("deadLetterList -g ErrorCG");
+    let text = lab.ok("dlq list ErrorCG");
     assert!(
         text.contains("no  [2Jprice at all xx") && text.contains("x…\n"),
         "{text}"
@@ -223,7 +202,7 @@ fn a_consumer_s_account_handles_its_dead_letters_and_only_an_admin_moves_a_queue
     });
     let [consumer, stranger] =
         ["consumer", "stranger"].map(|key| format!("--access-key {key} --secret-key some-secret"));
-    let skip = "skipMessage -g G -t T -b broker-a -i 0 --offset 0 --dead-letter";
+    let skip = "group skip G -t T -b broker-a -i 0 --offset 0 --dead-letter";
     WAIT.until("a refusal", || {
         lab.line(&format!("{skip} {consumer}"))
             .err
@@ -231,14 +210,11 @@ fn a_consumer_s_account_handles_its_dead_letters_and_only_an_admin_moves_a_queue
     });
     lab.ok(&format!("{skip} {admin}"));
     WAIT.until("the one dead letter", || {
-        let list = lab.line(&format!("deadLetterList -g G {consumer}"));
+        let list = lab.line(&format!("dlq list G {consumer}"));
         list.out.ends_with("1 of 1 dead letter.\n")
     });
-    lab.fails(
-        &format!("deadLetterDiscard -g G --all {stranger}"),
-        exit::REFUSED,
-    );
-    let done = lab.json(&format!("deadLetterReplay -g G --all {consumer}"));
+    lab.fails(&format!("dlq discard G --all {stranger}"), exit::REFUSED);
+    let done = lab.json(&format!("dlq replay G --all {consumer}"));
     assert_eq!(done["count"], 1);
 }
 
@@ -255,7 +231,7 @@ fn what_was_handled_survives_a_failover() {
     fill(&lab, ("T", "broker-a", 0), "A", &["bad1", "bad2", "bad3"]);
     let service = Service::start(&lab, "G", "T", Fault::Rejects);
     dead_letters(&lab, "G", 3);
-    lab.ok("deadLetterDiscard -g G -k bad2");
+    lab.ok("dlq discard G -k bad2");
     service.mend();
     runtime
         .block_on(lab.cluster.stop_role(Role::Broker(0)))
@@ -264,8 +240,8 @@ fn what_was_handled_survives_a_failover() {
     assert_eq!(keys(&left), ["bad1", "bad3"]);
     // The letters have the address of the old master.
     WAIT.until("a new master", || {
-        lab.line("deadLetterReplay -g G -k bad1");
-        lab.line("deadLetterList -g G")
+        lab.line("dlq replay G -k bad1");
+        lab.line("dlq list G")
             .out
             .ends_with("1 of 1 dead letter.\n")
     });

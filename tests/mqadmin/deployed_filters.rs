@@ -46,13 +46,13 @@ fn versions_are_attached_switched_rolled_back_and_deleted_at_two_brokers() {
         scene.deploy("f", DIVISIBLE),
         "f@1 is deployed at broker-a, broker-b\n"
     );
-    let run = lab.line("filterAttach f -g G -t T --param by=20 --dry-run");
+    let run = lab.line("filter attach f -g G -t T --param by=20 --dry-run");
     assert!(
         run.status == 0 && run.err.contains("knows a group G"),
         "{run:?}"
     );
     assert_eq!(scene.gets(0, "G", 40).len(), 40);
-    lab.ok("filterAttach f -g G -t T --param by=20 --on-error drop");
+    lab.ok("filter attach f -g G -t T --param by=20 --on-error drop");
     assert_eq!(
         (scene.gets(0, "G", 40), scene.gets(1, "G", 10)),
         (vec![0, 20], vec![40])
@@ -62,7 +62,7 @@ fn versions_are_attached_switched_rolled_back_and_deleted_at_two_brokers() {
     assert_eq!([&attached["kept"], &attached["dropped"]], [3, 47]);
 
     scene.deploy("f", &modulo(30, 1));
-    let compared = lab.json("filterTest f@1 --against f --param by=20 -t T");
+    let compared = lab.json("filter test f@1 --against f --param by=20 -t T");
     assert_eq!(
         [
             &compared["kept"],
@@ -76,9 +76,9 @@ fn versions_are_attached_switched_rolled_back_and_deleted_at_two_brokers() {
         [0, 20],
         "a new version changes nothing by itself"
     );
-    lab.ok("filterAttach f@2 -g G -t T");
+    lab.ok("filter attach f@2 -g G -t T");
     assert_eq!(scene.gets(0, "G", 40), [1, 31]);
-    let back = lab.ok("filterAttach f@1 -g G -t T");
+    let back = lab.ok("filter attach f@1 -g G -t T");
     assert!(
         back.ends_with("parameters: by=20; on an error: drop\n"),
         "{back}"
@@ -90,19 +90,19 @@ fn versions_are_attached_switched_rolled_back_and_deleted_at_two_brokers() {
     WAIT.attempt(|| scene.pull(lab.broker(0), ("G", "T"), 40).1.is_none());
     assert_eq!(scene.gets(0, "G", 40), [0, 20], "after a restart");
 
-    for line in ["filterDelete f@1", "filterDelete f"] {
+    for line in ["filter delete f@1", "filter delete f"] {
         assert!(lab.fails(line, exit::REFUSED).contains("in use by group G"));
     }
-    let versions = lab.json("filterVersions");
+    let versions = lab.json("filter versions");
     assert_eq!(
         [&versions[0]["usedBy"], &versions[1]["usedBy"]],
         [&json!(["T@G"]), &json!([])]
     );
-    lab.ok("filterDelete f@2");
-    lab.ok("filterDetach -g G -t T");
+    lab.ok("filter delete f@2");
+    lab.ok("filter detach -g G -t T");
     assert_eq!(scene.gets(1, "G", 10).len(), 10);
-    lab.ok("filterDelete f");
-    assert_eq!(lab.json("filterVersions"), json!([]));
+    lab.ok("filter delete f");
+    assert_eq!(lab.json("filter versions"), json!([]));
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn each_policy_decides_about_a_message_on_which_the_filter_fails() {
     scene.deploy("f", DIVISIBLE);
     let attach = |policy| {
         lab.ok(&format!(
-            "filterAttach f -g {policy} -t T --param by=2 --param say=oh --on-error {policy}"
+            "filter attach f -g {policy} -t T --param by=2 --param say=oh --on-error {policy}"
         ))
     };
     for policy in FilterAttachment::ON_ERROR {
@@ -157,10 +157,10 @@ fn each_policy_decides_about_a_message_on_which_the_filter_fails() {
         scene.diagnosis().contains("filter failing: T@fail")
     });
     WAIT.until("a consumer that tells the reason", || {
-        let run = lab.line("consume T -g fail --idle 1");
+        let run = lab.line("topic consume T -g fail --idle 1");
         run.status == exit::INCOMPLETE && run.err.contains("offset 2 of T")
     });
-    lab.ok("filterAttach f -g fail -t T --on-error drop");
+    lab.ok("filter attach f -g fail -t T --on-error drop");
     assert_eq!(scene.gets(0, "fail", 5), [0, 4]);
     assert!(!scene.diagnosis().contains("filter failing"));
 }
@@ -213,7 +213,7 @@ fn without_a_filter_server_a_group_gets_nothing_and_health_says_so() {
     let (lab, cluster) = (&scene.lab, &scene.lab.cluster);
     scene.send(A, 0..4);
     scene.deploy("f", DIVISIBLE);
-    lab.ok("filterAttach f -g G -t T --param by=2 --on-error pass");
+    lab.ok("filter attach f -g G -t T --param by=2 --on-error pass");
     scene
         .runtime
         .block_on(cluster.stop_role(Role::FilterServer(0)))
@@ -226,7 +226,7 @@ fn without_a_filter_server_a_group_gets_nothing_and_health_says_so() {
     let (numbers, refusal) = scene.pull(lab.broker(0), ("G", "T"), 4);
     assert!(numbers.is_empty() && refusal.unwrap().contains("no filter server"));
     assert!(
-        lab.fails("filterAttach f -g H -t T --param by=2", exit::REFUSED)
+        lab.fails("filter attach f -g H -t T --param by=2", exit::REFUSED)
             .contains("Start mqfiltersrv")
     );
     scene
@@ -247,18 +247,18 @@ fn a_broker_that_was_away_is_named_and_mended_by_the_same_command() {
         .block_on(cluster.stop_role(Role::Broker(1)))
         .unwrap();
     WAIT.until("one broker", || !lab.ok("clusterList").contains("broker-b"));
-    let run = lab.line(&format!("filterDeploy f {}", scene.file(DIVISIBLE)));
+    let run = lab.line(&format!("filter deploy f {}", scene.file(DIVISIBLE)));
     assert_eq!(
         (run.status, &*run.out),
         (exit::INCOMPLETE, "f@1 is deployed at broker-a\n")
     );
-    let attach = "filterAttach f -g G -t T --param by=2";
+    let attach = "filter attach f -g G -t T --param by=2";
     let run = lab.line(attach);
     assert!(
         run.status == exit::INCOMPLETE && run.err.contains("broker-b was not reached"),
         "{run:?}"
     );
-    let second = lab.line("filterAttach f -g Detached -t T --param by=2");
+    let second = lab.line("filter attach f -g Detached -t T --param by=2");
     assert_eq!(second.status, exit::INCOMPLETE);
     scene
         .runtime
@@ -283,7 +283,7 @@ fn a_broker_that_was_away_is_named_and_mended_by_the_same_command() {
     WAIT.until("its trouble", || {
         scene.diagnosis().contains("lacks the filter f@1")
     });
-    lab.ok("filterDetach -g Detached -t T");
+    lab.ok("filter detach -g Detached -t T");
     WAIT.until("the detachment", || {
         scene.pull(lab.broker(1), ("Detached", "T"), 4).0 == [0, 1, 2, 3]
     });
@@ -314,7 +314,7 @@ fn a_broker_that_was_away_is_named_and_mended_by_the_same_command() {
         lab.fails(attach, exit::USAGE)
             .contains("f@2 is not the same module")
     );
-    let attach = "filterAttach f@1 -g G -t T";
+    let attach = "filter attach f@1 -g G -t T";
 
     super::support::register_ghost(
         lab,
@@ -323,9 +323,9 @@ fn a_broker_that_was_away_is_named_and_mended_by_the_same_command() {
     );
     for line in [
         attach,
-        "filterDetach -g G -t T",
-        "filterDelete f",
-        "filterVersions",
+        "filter detach -g G -t T",
+        "filter delete f",
+        "filter versions",
     ] {
         let run = lab.line(line);
         assert!(
@@ -340,16 +340,16 @@ fn wrong_input_and_input_past_a_limit_are_refused_by_name() {
     let scene = Scene::start(crate::cluster_builder());
     scene.deploy("f", DIVISIBLE);
     let (module, long) = (scene.file(DIVISIBLE), "x".repeat(4096));
-    let attach = "filterAttach f -g G -t T";
+    let attach = "filter attach f -g G -t T";
     for (line, status, named) in [
         (
-            &*format!("filterDeploy a@b {module}"),
+            &*format!("filter deploy a@b {module}"),
             exit::REFUSED,
             "letters, digits",
         ),
         (
             &format!(
-                "filterDeploy g {}",
+                "filter deploy g {}",
                 Path::new(env!("CARGO_MANIFEST_DIR"))
                     .join("LICENSE")
                     .display()
@@ -388,21 +388,21 @@ fn wrong_input_and_input_past_a_limit_are_refused_by_name() {
             exit::USAGE,
             "dead-letter",
         ),
-        ("filterAttach f@0 -g G -t T", exit::USAGE, "from 1"),
+        ("filter attach f@0 -g G -t T", exit::USAGE, "from 1"),
         (
-            "filterAttach f@2 -g G -t T",
+            "filter attach f@2 -g G -t T",
             exit::NOT_FOUND,
             "no filter f@2",
         ),
-        ("filterAttach f -g G -t Typo", exit::NOT_FOUND, "Typo"),
+        ("filter attach f -g G -t Typo", exit::NOT_FOUND, "Typo"),
         (
-            "filterAttach f -g TOOLS_CONSUMER -t T",
+            "filter attach f -g TOOLS_CONSUMER -t T",
             exit::REFUSED,
             "a group of your own",
         ),
-        ("filterDetach -g G -t T", exit::NOT_FOUND, "group G"),
-        ("filterDelete g", exit::NOT_FOUND, "no filter g"),
-        ("filterTest g -t T", exit::NOT_FOUND, "no filter g"),
+        ("filter detach -g G -t T", exit::NOT_FOUND, "group G"),
+        ("filter delete g", exit::NOT_FOUND, "no filter g"),
+        ("filter test g -t T", exit::NOT_FOUND, "no filter g"),
     ] {
         let error = scene.lab.fails(line, status);
         assert!(error.contains(named), "{line}: {error}");
@@ -431,7 +431,7 @@ fn wrong_input_and_input_past_a_limit_are_refused_by_name() {
     for (version, group) in [(1, "G"), (2, "H")] {
         // A module of this size may take long enough for lines of progress.
         let run = scene.lab.line(&format!(
-            "filterAttach big@{version} -g {group} -t T --param by=2"
+            "filter attach big@{version} -g {group} -t T --param by=2"
         ));
         assert_eq!(run.status, 0, "{run:?}");
     }
@@ -468,12 +468,17 @@ fn only_an_administrator_changes_filters_and_only_a_consumer_reads_their_failure
         .with(["accessKey=adminkey", "secretKey=admin-secret-1"]);
     let _server = minimq_testkit::Program::start(keys.command(env!("CARGO_BIN_EXE_mqfiltersrv")));
     let someone = "--access-key someone --secret-key some-secret";
-    let deploy = format!("filterDeploy f {}", module.display());
-    let attach = "filterAttach f -g G -t T --param by=2";
+    let deploy = format!("filter deploy f {}", module.display());
+    let attach = "filter attach f -g G -t T --param by=2";
     WAIT.until("the topic", || {
         lab.line(&format!("topicRoute -t T {admin}")).status == 0
     });
-    for line in [&*deploy, attach, "filterDetach -g G -t T", "filterDelete f"] {
+    for line in [
+        &*deploy,
+        attach,
+        "filter detach -g G -t T",
+        "filter delete f",
+    ] {
         assert!(
             lab.fails(&format!("{line} {someone}"), exit::REFUSED)
                 .contains("admin"),
@@ -505,7 +510,7 @@ accounts:
     );
     let lab = &scene.lab;
     scene.deploy("divisible", DIVISIBLE);
-    lab.ok("filterAttach divisible -g G -t T --param by=3 --param say=private");
+    lab.ok("filter attach divisible -g G -t T --param by=3 --param say=private");
     scene.send(A, [3]);
     lab.stored("T", 1);
     let pull = PullMessageRequest {
@@ -581,8 +586,8 @@ fn a_late_broker_that_may_not_see_a_filter_says_so() {
         .block_on(lab.cluster.stop_role(Role::Broker(1)))
         .unwrap();
     WAIT.until("the attachment at one broker", || {
-        admin(&format!("filterDeploy f {}", module.display()));
-        admin("filterAttach f -g G -t T --param by=2")
+        admin(&format!("filter deploy f {}", module.display()));
+        admin("filter attach f -g G -t T --param by=2")
             .out
             .contains("broker-a")
     });
@@ -591,12 +596,12 @@ fn a_late_broker_that_may_not_see_a_filter_says_so() {
         .block_on(lab.cluster.start_role(Role::Broker(1)))
         .unwrap();
     let is_reported = || {
-        admin("clusterDiagnose")
+        admin("cluster health")
             .out
             .contains("may get unfiltered messages")
     };
     WAIT.until("its trouble", is_reported);
-    admin("filterDetach -g G -t T");
+    admin("filter detach -g G -t T");
     WAIT.until("the end of its trouble", || !is_reported());
 }
 
@@ -618,7 +623,7 @@ fn a_filter_that_reads_a_body_or_its_length_gets_the_body_in_every_batch() {
         scene.deploy(import, &module);
         scene
             .lab
-            .ok(&format!("filterAttach {import} -g {import} -t T"));
+            .ok(&format!("filter attach {import} -g {import} -t T"));
         assert_eq!(scene.gets(0, import, 24), Vec::from_iter(0..24));
     }
 }
@@ -631,7 +636,7 @@ fn messages_that_are_read_ahead_in_vain_are_neither_skipped_nor_counted_twice() 
     scene.deploy("f", DIVISIBLE);
     scene
         .lab
-        .ok("filterAttach f -g G -t T --param by=2 --on-error drop");
+        .ok("filter attach f -g G -t T --param by=2 --on-error drop");
     assert_eq!(scene.gets(0, "G", 29), Vec::from_iter(even()));
     let attached = &scene.lab.json("filterAttachments")[0];
     assert_eq!(
@@ -646,17 +651,17 @@ fn the_text_of_an_error_is_shown_wherever_the_failure_is() {
     let lab = &scene.lab;
     scene.send(A, [0]);
     scene.deploy("f", TALKATIVE);
-    let refusal = lab.fails("filterAttach f -g G -t T", exit::REFUSED);
+    let refusal = lab.fails("filter attach f -g G -t T", exit::REFUSED);
     assert!(refusal.contains("its own error: say why"), "{refusal}");
-    lab.ok("filterAttach f -g G -t T --param why=no-price");
-    lab.ok("filterAttach f -g D -t T --param why=no-price --on-error dead-letter");
+    lab.ok("filter attach f -g G -t T --param why=no-price");
+    lab.ok("filter attach f -g D -t T --param why=no-price --on-error dead-letter");
     assert!(scene.gets(0, "D", 1).is_empty());
     for shown in [
         scene.pull(lab.broker(0), ("G", "T"), 1).1.unwrap(),
         dead_letters(lab, "D", 1)[0]["error"].to_string(),
-        lab.ok("deadLetterList -g D"),
+        lab.ok("dlq list D"),
         lab.ok("filterAttachments -g G"),
-        lab.json("filterList").to_string(),
+        lab.json("filter list").to_string(),
     ] {
         assert!(shown.contains("its own error: no-price"), "{shown}");
     }
@@ -673,7 +678,7 @@ fn a_missing_filter_is_a_problem_only_for_a_broker_that_has_its_topic() {
         .block_on(cluster.stop_role(Role::Broker(1)))
         .unwrap();
     WAIT.until("one broker", || !lab.ok("clusterList").contains("broker-b"));
-    lab.line("filterAttach f -g G -t OnlyAtA --param by=2");
+    lab.line("filter attach f -g G -t OnlyAtA --param by=2");
     scene
         .runtime
         .block_on(cluster.start_role(Role::Broker(1)))

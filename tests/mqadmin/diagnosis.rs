@@ -1,4 +1,4 @@
-//! `clusterDiagnose`: findings that need a specially prepared cluster.
+//! `cluster health`: findings that need a specially prepared cluster.
 
 use minimq_client::{Client, Filter, StartFrom};
 use serde_json::Value;
@@ -11,7 +11,7 @@ const ENDLESS: &str = "(module (memory (export \"memory\") 1) (func (export \"mi
 
 fn finding(lab: &Lab, kind: &str) -> Option<Value> {
     // The status is 4 if a member joins or leaves during the diagnosis.
-    let run = lab.line("clusterDiagnose -o json");
+    let run = lab.line("cluster health -o json");
     let told: Value = serde_json::from_str(&run.out).ok()?;
     let mut findings = told["findings"].as_array()?.iter();
     findings.find(|one| one["kind"] == kind).cloned()
@@ -70,7 +70,7 @@ fn a_new_member_without_progress_is_reported_and_its_group_has_a_lag() {
         ((client.clone(), stuck.unwrap(), busy.unwrap()), id)
     });
     let told = WAIT.until("the stuck member", || {
-        let run = lab.line("clusterDiagnose --stuck 1");
+        let run = lab.line("cluster health --stuck 1");
         run.out
             .contains("member without progress")
             .then_some(run.out)
@@ -117,7 +117,7 @@ fn a_failing_filter_is_reported_with_its_last_error() {
     assert!(what.starts_with("Endless@EndlessCG at "), "{found}");
     assert!(found["remedy"].to_string().contains("--where"), "{found}");
     assert!(!found["reason"].as_str().unwrap().is_empty(), "{found}");
-    let list = lab.json("filterList");
+    let list = lab.json("filter list");
     assert!(list[0]["filters"][0]["lastError"].is_string(), "{list}");
 }
 
@@ -125,7 +125,7 @@ fn a_failing_filter_is_reported_with_its_last_error() {
 fn name_servers_that_know_other_brokers_are_reported() {
     let (one, other) = (Lab::start(&[], 1), Lab::start(&[], 1));
     let servers = format!("{};{}", one.name_server(), other.name_server());
-    let run = finish(tool().args(["clusterDiagnose", "-n", &servers]));
+    let run = finish(tool().args(["cluster", "health", "-n", &servers]));
     assert_eq!(run.status, 0, "{run:?}");
     let told = run
         .out

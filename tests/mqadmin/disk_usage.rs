@@ -69,7 +69,7 @@ fn the_largest_topic_is_found_also_after_a_restart_and_a_purge() {
         (1..400).contains(&pictures["estimatedBytes"].as_i64().unwrap()),
         "{pictures}"
     );
-    let back_ms = lab.json("purgeTopic -t Clicks")["spaceBackAfter"]
+    let back_ms = lab.json("topic purge Clicks")["spaceBackAfter"]
         .as_i64()
         .unwrap();
     // A little less than the 72 hours for which the log is kept.

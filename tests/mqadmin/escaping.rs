@@ -17,7 +17,8 @@ fn control_characters_are_escaped_in_lines_tables_json_and_errors() {
     let lab = Lab::shared();
     lab.topic("Escaped", 1);
     let send = [
-        "send",
+        "topic",
+        "produce",
         "Escaped",
         "b\nFORGED",
         "-k",
@@ -33,13 +34,13 @@ fn control_characters_are_escaped_in_lines_tables_json_and_errors() {
     }
     lab.stored("Escaped", 1);
     WAIT.until("the timer", || {
-        lab.ok("timerList -t Escaped").contains("FORGED")
+        lab.ok("timer list Escaped").contains("FORGED")
     });
     let query = "queryMsgByOffset -t Escaped -b broker-a -i 0 -o 0";
     for line in [
-        "findMessages Escaped",
-        "timerList -t Escaped",
-        "tail Escaped --last 1 --max 1",
+        "topic search Escaped",
+        "timer list Escaped",
+        "topic tail Escaped --last 1 --max 1",
         "printMsg -t Escaped",
         query,
     ] {

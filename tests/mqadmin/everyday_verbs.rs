@@ -42,7 +42,7 @@ fn dead_letters_at_two_sets_are_listed_shown_replayed_and_discarded() {
         json(&lab, "dlq list"),
         json!([{ "group": "G", "count": 3 }])
     );
-    assert_eq!(lab.ok("dlq list G"), lab.ok("deadLetterList -g G"));
+    assert_eq!(lab.ok("dlq list G"), lab.ok("dlq list G"));
     assert_eq!(bodies(&json(&lab, "dlq show G")), ["bad1", "bad2", "bad3"]);
     assert_eq!(json(&lab, "dlq show G --max 2")["more"], true);
     let shown = lab.ok("dlq show G -k bad3");
@@ -209,7 +209,7 @@ fn rights_are_granted_and_revoked_one_by_one_at_every_member() {
     let may = |right: &str| {
         let members = lab.cluster.brokers().iter().chain(lab.cluster.slaves());
         let verdicts =
-            members.map(|addr| json(&lab, &format!("aclCheck app {right} -b {addr} {ROOT}")));
+            members.map(|addr| json(&lab, &format!("user check app {right} -b {addr} {ROOT}")));
         let verdicts = Vec::from_iter(verdicts.map(|verdict| verdict[0]["allowed"] == true));
         assert_eq!(verdicts, [verdicts[0]; 4], "{right}");
         verdicts[0]

@@ -152,7 +152,7 @@ pub(crate) async fn bury(client: &Client, broker: &str, group: &str, properties:
 /// Waits until a group has so many dead letters, and returns their list.
 pub(crate) fn dead_letters(lab: &Lab, group: &str, total: usize) -> Vec<serde_json::Value> {
     WAIT.until(&format!("{total} dead letters of {group}"), || {
-        let run = lab.line(&format!("deadLetterList -g {group} --max 1000 -o json"));
+        let run = lab.line(&format!("dlq list {group} --max 1000 -o json"));
         let list: serde_json::Value = serde_json::from_str(&run.out).ok()?;
         let letters = list["letters"].as_array()?;
         (list["total"] == total && letters.len() == total).then(|| letters.clone())

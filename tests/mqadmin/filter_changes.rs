@@ -166,7 +166,7 @@ fn a_newer_filter_drops_no_retry_and_no_replayed_dead_letter() {
         release.send_replace(true);
         dead_letters(lab, group, 1);
         assert_eq!(handled.count(1), 2, "{group}");
-        lab.ok(&format!("deadLetterReplay -g {group} --all"));
+        lab.ok(&format!("dlq replay {group} --all"));
         WAIT.until(&format!("the replay for {group}"), || handled.count(1) > 2);
         scene.runtime.block_on(consumer.stop()).unwrap();
     };
@@ -204,7 +204,7 @@ fn a_dead_letter_of_the_filter_is_filtered_again_until_a_handler_has_had_it() {
     // The first filter drops -1 and lets -2 reach the handler. The second would drop -2, but no longer applies to it.
     for (expression, attempts) in [("SequenceId=-2", 1), ("SequenceId=0", 2)] {
         lab.ok(&format!("filter attach --where {expression} -g G -t T"));
-        lab.ok("deadLetterReplay -g G --all");
+        lab.ok("dlq replay G --all");
         WAIT.until("the replay", || handled.count(-2) == attempts);
         dead_letters(lab, "G", 1);
     }

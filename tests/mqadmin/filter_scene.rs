@@ -45,7 +45,7 @@ impl Scene {
         let server =
             minimq_testkit::Program::start(keys.command(env!("CARGO_BIN_EXE_mqfiltersrv")));
         WAIT.until("the filter server", || {
-            scene.lab.line("filterList").out.contains("broker-a")
+            scene.lab.line("filter list").out.contains("broker-a")
         });
         (scene, server)
     }
@@ -58,7 +58,7 @@ impl Scene {
 
     pub(super) fn deploy(&self, name: &str, module: &str) -> String {
         self.lab
-            .ok(&format!("filterDeploy {name} {}", self.file(module)))
+            .ok(&format!("filter deploy {name} {}", self.file(module)))
     }
 
     /// Sends a message for each number, which is its `SequenceId`, to queue 0. Returns the message ids.
@@ -131,7 +131,7 @@ impl Scene {
     }
 
     pub(super) fn diagnosis(&self) -> String {
-        self.lab.line("clusterDiagnose --stuck 1").out
+        self.lab.line("cluster health --stuck 1").out
     }
 }
 

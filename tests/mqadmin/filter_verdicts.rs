@@ -13,7 +13,7 @@ fn the_state_of_a_message_says_what_the_filter_of_its_group_does_with_it() {
     let lab = &scene.lab;
     scene.send(A, [1]);
     scene.deploy("f", DIVISIBLE);
-    lab.ok("filterAttach f -g G -t T --param by=2 --on-error drop");
+    lab.ok("filter attach f -g G -t T --param by=2 --on-error drop");
     let ids = scene.send(A, [3, -1, 2]);
     let consumer = scene
         .client
@@ -38,7 +38,7 @@ fn the_state_of_a_message_says_what_the_filter_of_its_group_does_with_it() {
     let counts = || {
         (
             lab.json("filterAttachments"),
-            lab.json("filterList")[0]["filters"][0]["received"]
+            lab.json("filter list")[0]["filters"][0]["received"]
                 .as_i64()
                 .unwrap(),
         )
@@ -71,7 +71,7 @@ fn the_state_of_a_message_says_what_the_filter_of_its_group_does_with_it() {
     let found = lab.ok(&format!("topic search T --id {} --json", ids[0]));
     let found: serde_json::Value = serde_json::from_str(&found).unwrap();
     assert_eq!(found["messages"][0]["tracks"][0], track(1));
-    lab.ok("filterAttach -g G -t T --where SequenceId>2");
+    lab.ok("filter attach -g G -t T --where SequenceId>2");
     check(1, "NOT_ONLINE", "where SequenceId>2 keeps the message");
     check(3, "NOT_ONLINE", "where SequenceId>2 drops the message");
     assert!(lab.ok("group describe G").contains("SequenceId>2"));

@@ -48,7 +48,7 @@ fn a_trial_shows_error_texts_log_lines_and_unread_parameters() {
     std::fs::write(&module, TALKATIVE).unwrap();
     std::fs::write(&other, TALKATIVE).unwrap();
     std::fs::write(&file, "{\"body\":\"x\"}\n".repeat(1002)).unwrap();
-    let without_parameters = format!("filterTest {module} -f {file}");
+    let without_parameters = format!("filter test {module} -f {file}");
     let command = format!("{without_parameters} --param why=no-price --param typo=1");
 
     let run = bare(&format!("{command} --against {other}"));
@@ -92,7 +92,7 @@ fn a_module_is_tried_on_a_file_and_on_a_topic() {
         .unwrap();
     }
     let (module, file) = (path("third.wat"), path("messages.jsonl"));
-    let run = bare(&format!("filterTest {module} -f {file} -o json --print"));
+    let run = bare(&format!("filter test {module} -f {file} -o json --print"));
     assert_eq!((run.status, run.err.as_str()), (0, ""), "{run:?}");
     let json: Value = serde_json::from_str(&run.out).unwrap();
     assert_eq!(
@@ -107,23 +107,23 @@ fn a_module_is_tried_on_a_file_and_on_a_topic() {
     assert_eq!(json["keptMessages"][1]["body"], "m3");
     assert_eq!(json["hash"].as_str().unwrap().len(), 64);
     assert_eq!(
-        lab.json(&format!("send Tried --each json -f {file}"))["sent"],
+        lab.json(&format!("topic produce Tried --each json -f {file}"))["sent"],
         10
     );
     lab.stored("Tried", 10);
-    let json = lab.json(&format!("filterTest {module} -t Tried"));
+    let json = lab.json(&format!("filter test {module} -t Tried"));
     assert_eq!((&json["messages"], &json["kept"]), (&json!(10), &json!(4)));
     assert_eq!(
-        lab.json(&format!("filterTest {module} -t Tried --max 5"))["messages"],
+        lab.json(&format!("filter test {module} -t Tried --max 5"))["messages"],
         5
     );
     assert!(
-        lab.ok(&format!("filterTest {module} -t Tried"))
+        lab.ok(&format!("filter test {module} -t Tried"))
             .starts_with("10 messages: 4 kept, 6 dropped, 0 failed; ")
     );
 
     std::fs::write(path("failing.wat"), FAILING).unwrap();
-    let run = bare(&format!("filterTest {} -f {file}", path("failing.wat")));
+    let run = bare(&format!("filter test {} -f {file}", path("failing.wat")));
     assert_eq!(run.status, exit::INCOMPLETE, "{run:?}");
     assert!(
         run.out.contains("10 failed")
@@ -133,12 +133,12 @@ fn a_module_is_tried_on_a_file_and_on_a_topic() {
         "{run:?}"
     );
     std::fs::write(path("wrong.wat"), "(module (import \"wasi\" \"x\" (func)))").unwrap();
-    let run = bare(&format!("filterTest {} -f {file}", path("wrong.wat")));
+    let run = bare(&format!("filter test {} -f {file}", path("wrong.wat")));
     assert_eq!(run.status, exit::REFUSED, "{run:?}");
     assert!(run.err.contains("wrong.wat"), "{run:?}");
-    assert_eq!(bare(&format!("filterTest {module}")).status, exit::USAGE);
+    assert_eq!(bare(&format!("filter test {module}")).status, exit::USAGE);
     assert_eq!(
-        bare("filterTest /no/such/module -f x").status,
+        bare("filter test /no/such/module -f x").status,
         exit::NOT_FOUND
     );
 }
@@ -164,7 +164,7 @@ fn a_module_is_uploaded_to_the_filter_servers_and_listed() {
         (&json["name"], &json["filterServers"]),
         (&json!("odd"), &json!(servers))
     );
-    let all = lab.json("filterList");
+    let all = lab.json("filter list");
     let found: Vec<&Value> = all
         .as_array()
         .unwrap()
@@ -181,7 +181,7 @@ fn a_module_is_uploaded_to_the_filter_servers_and_listed() {
         ),
         (&json!("Pushed"), &json!("odd"), &json["hash"])
     );
-    let text = lab.ok(&format!("filterList -a {}", servers[0]));
+    let text = lab.ok(&format!("filter list -a {}", servers[0]));
     let row = rows(&text)
         .into_iter()
         .find(|row| row[2] == "Pushed@PushedCG")
@@ -199,10 +199,10 @@ fn a_module_is_uploaded_to_the_filter_servers_and_listed() {
         2,
         "{shown}"
     );
-    let err = lab.fails("filterList -a 127.0.0.1:1", exit::UNREACHED);
+    let err = lab.fails("filter list -a 127.0.0.1:1", exit::UNREACHED);
     assert!(err.contains("127.0.0.1:1"), "{err}");
     // A broker is not a filter server.
-    let err = lab.fails(&format!("filterList -a {}", lab.broker(0)), exit::REFUSED);
+    let err = lab.fails(&format!("filter list -a {}", lab.broker(0)), exit::REFUSED);
     assert!(err.contains("CODE: 3"), "{err}");
     lab.fails(
         &format!("filterPush {module} -t NoSuchTopic -g G"),
@@ -214,9 +214,9 @@ fn a_module_is_uploaded_to_the_filter_servers_and_listed() {
 fn a_new_project_passes_its_own_test_without_a_registry() {
     let folder = tempfile::tempdir().unwrap();
     let project = folder.path().join("big-orders");
-    let shown = bare(&format!("filterNew {} --dry-run", project.display()));
+    let shown = bare(&format!("filter new {} --dry-run", project.display()));
     assert_eq!((shown.status, project.exists()), (0, false), "{shown:?}");
-    let made = bare(&format!("filterNew {}", project.display()));
+    let made = bare(&format!("filter new {}", project.display()));
     assert_eq!(made.status, 0, "{made:?}");
     let tested = finish(
         Command::new(env!("CARGO"))
@@ -227,7 +227,7 @@ fn a_new_project_passes_its_own_test_without_a_registry() {
     assert_eq!(tested.status, 0, "{tested:?}");
     assert!(tested.out.contains("1 passed"), "{tested:?}");
     // Existing files are not overwritten.
-    let again = bare(&format!("filterNew {}", project.display()));
+    let again = bare(&format!("filter new {}", project.display()));
     assert_eq!(again.status, exit::REFUSED, "{again:?}");
     assert!(again.err.contains("exists already"), "{again:?}");
 }
@@ -237,7 +237,7 @@ fn a_new_project_passes_its_own_test_without_a_registry() {
 fn a_new_project_becomes_a_module_that_filters() {
     let folder = tempfile::tempdir().unwrap();
     let project = folder.path().join("big-orders");
-    let made = bare(&format!("filterNew {} -o json", project.display()));
+    let made = bare(&format!("filter new {} -o json", project.display()));
     let made: Value = serde_json::from_str(&made.out).unwrap();
     let built = finish(
         Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("filtersrv/examples/build.sh"))
@@ -255,7 +255,7 @@ fn a_new_project_becomes_a_module_that_filters() {
     std::fs::write(&messages, lines.concat()).unwrap();
     let module = project.join(made["module"].as_str().unwrap());
     let tried = bare(&format!(
-        "filterTest {} -f {}",
+        "filter test {} -f {}",
         module.display(),
         messages.display()
     ));
@@ -285,7 +285,7 @@ fn the_commands_that_a_new_project_prints_work_as_typed() {
     for template in ["rust", "json", "c", "assemblyscript"] {
         let tool = env!("CARGO_BIN_EXE_mqadmin");
         let made = shell(&format!(
-            "{tool} filterNew 'my filters/{template}-one' --template {template} -n {}",
+            "{tool} filter new 'my filters/{template}-one' --template {template} -n {}",
             lab.name_server()
         ));
         let commands = made.out.lines().filter(|line| line.starts_with("  "));
@@ -300,7 +300,7 @@ fn the_commands_that_a_new_project_prints_work_as_typed() {
             "{run:?}"
         );
         let tried = lab.json(&format!(
-            "filterTest {template}-one -f {} --param least=50",
+            "filter test {template}-one -f {} --param least=50",
             samples.display()
         ));
         assert_eq!(tried["kept"], 2, "{template}");
@@ -308,7 +308,7 @@ fn the_commands_that_a_new_project_prints_work_as_typed() {
     for template in ["rust", "c", "assemblyscript"] {
         for (prefix, kept) in [("{\"region", 1), ("{\"price", 0)] {
             let tried = lab.json(&format!(
-                "filterTest {template}-one -f {} --param prefix={prefix}",
+                "filter test {template}-one -f {} --param prefix={prefix}",
                 samples.display()
             ));
             assert_eq!(tried["kept"], kept, "{template} reads the body");
@@ -316,7 +316,7 @@ fn the_commands_that_a_new_project_prints_work_as_typed() {
     }
     let wrong = folder.path().join("wrong.jsonl");
     std::fs::write(&wrong, r#"{"body": "<order/>"}"#).unwrap();
-    let run = lab.line(&format!("filterTest json-one -f {}", wrong.display()));
+    let run = lab.line(&format!("filter test json-one -f {}", wrong.display()));
     assert!(
         run.out
             .contains("its own error: the body is no JSON: expected value"),
@@ -329,7 +329,7 @@ fn the_commands_that_a_new_project_prints_work_as_typed() {
 fn errors_and_panics_of_a_rust_filter_reach_its_author() {
     let folder = tempfile::tempdir().unwrap();
     let project = folder.path().join("failing");
-    let made = bare(&format!("filterNew {} -o json", project.display()));
+    let made = bare(&format!("filter new {} -o json", project.display()));
     let made: Value = serde_json::from_str(&made.out).unwrap();
     let module = project.join(made["module"].as_str().unwrap());
     let build = Path::new(env!("CARGO_MANIFEST_DIR")).join("filtersrv/examples/build.sh");
@@ -363,7 +363,7 @@ fn errors_and_panics_of_a_rust_filter_reach_its_author() {
         );
         assert_eq!(built.status, 0, "{built:?}");
         let run = bare(&format!(
-            "filterTest {} -f {}",
+            "filter test {} -f {}",
             module.display(),
             samples.display()
         ));

@@ -1,4 +1,4 @@
-//! What `status`, `clusterDiagnose --check` and `clusterWait` say about servers that cannot do their jobs.
+//! What `status`, `cluster health --check` and `cluster wait` say about servers that cannot do their jobs.
 
 use std::io::Write;
 
@@ -21,7 +21,7 @@ fn until_error_found(name_server: &str, kind: &str, words: &str) {
     let mut last = None;
     let found = WAIT.attempt(|| {
         let run = last.insert(bare(&format!(
-            "clusterDiagnose --check --stuck 1 -o json -n {name_server}"
+            "cluster health --check --stuck 1 -o json -n {name_server}"
         )));
         let told: Value = serde_json::from_str(&run.out).ok()?;
         let is_it = |one: &Value| {
@@ -46,18 +46,18 @@ fn assert_well(status: &serde_json::Value) {
 #[test]
 fn a_broker_that_takes_no_messages_is_in_trouble_for_every_command() {
     let lab = Lab::start(&[], 1);
-    assert_eq!(lab.ok("clusterWait"), "the brokers are ready\n");
-    lab.ok("clusterDiagnose --check");
-    let few = lab.fails("clusterWait --brokers 2 --seconds 0", exit::REFUSED);
+    assert_eq!(lab.ok("cluster wait"), "the brokers are ready\n");
+    lab.ok("cluster health --check");
+    let few = lab.fails("cluster wait --brokers 2 --seconds 0", exit::REFUSED);
     assert!(few.contains("1 of 2 brokers"), "{few}");
 
     lab.ok("updateBrokerConfig -b broker-a -k brokerPermission -v 4");
-    let text = lab.ok("status");
+    let text = lab.ok("cluster describe");
     assert!(
         text.contains(" TROUBLE ") && text.contains("(brokerPermission=4)"),
         "{text}"
     );
-    let broker = &lab.json("status")["brokers"][0];
+    let broker = &lab.json("cluster describe")["brokers"][0];
     assert_eq!(broker["health"], "TROUBLE");
     assert!(
         broker["error"].as_str().unwrap().contains("read-only"),
@@ -65,34 +65,31 @@ fn a_broker_that_takes_no_messages_is_in_trouble_for_every_command() {
     );
     until_error_found(lab.name_server(), "cannot do its job", "read-only");
     // Without the option, a diagnosis that is complete has succeeded.
+    assert!(lab.ok("cluster health").contains("ERROR cannot do its job"));
     assert!(
-        lab.ok("clusterDiagnose")
-            .contains("ERROR cannot do its job")
-    );
-    assert!(
-        lab.fails("clusterWait --seconds 0", exit::REFUSED)
+        lab.fails("cluster wait --seconds 0", exit::REFUSED)
             .contains("read-only")
     );
 
     std::thread::scope(|scope| {
-        let waiting = scope.spawn(|| lab.ok("clusterWait"));
+        let waiting = scope.spawn(|| lab.ok("cluster wait"));
         lab.ok("updateBrokerConfig -b broker-a -k brokerPermission -v 6");
         waiting.join().unwrap();
     });
-    assert_well(&lab.json("status"));
+    assert_well(&lab.json("cluster describe"));
 }
 
 #[test]
 fn a_broker_with_access_control_is_not_away_but_needs_an_account() {
     let (lab, _folder) = guarded();
-    let run = lab.line("status");
+    let run = lab.line("cluster describe");
     assert_eq!(run.status, exit::INCOMPLETE, "{run:?}");
     assert!(
         run.out.contains("NEEDS ACCOUNT") && !run.out.contains("AWAY"),
         "{run:?}"
     );
     assert!(run.err.contains("--access-key"), "{run:?}");
-    let check = lab.line("clusterDiagnose --check");
+    let check = lab.line("cluster health --check");
     assert!(
         check.status == exit::INCOMPLETE
             && check.out.contains("Not examined: ")
@@ -104,8 +101,8 @@ fn a_broker_with_access_control_is_not_away_but_needs_an_account() {
         report.contains("Only an admin account can see whether sends work."),
         "{report}"
     );
-    lab.ok("clusterWait");
-    let signed = lab.json("status --access-key adminkey --secret-key admin-secret-1");
+    lab.ok("cluster wait");
+    let signed = lab.json("cluster describe --access-key adminkey --secret-key admin-secret-1");
     assert_well(&signed);
 }
 
@@ -123,7 +120,7 @@ fn queues_that_are_written_but_not_read_are_an_error() {
         "topic Half at broker-a",
     );
     lab.ok("updateTopic -c DefaultCluster -t Half -r 8 --patch");
-    lab.ok("clusterDiagnose --check");
+    lab.ok("cluster health --check");
 }
 
 #[test]
@@ -166,8 +163,8 @@ fn a_filter_that_blocks_one_queue_is_an_error_although_it_works_on_another() {
     let lab = Lab::start(&[], 1);
     lab.topic("Blocked", 2);
     lab.ok("updateSubGroup -c DefaultCluster -g BlockedCG");
-    lab.ok("send Blocked bad -b broker-a -i 0");
-    lab.ok("send Blocked good --property n=1 -b broker-a -i 1");
+    lab.ok("topic produce Blocked bad -b broker-a -i 0");
+    lab.ok("topic produce Blocked good --property n=1 -b broker-a -i 1");
     lab.stored("Blocked", 2);
     let folder = tempfile::tempdir().unwrap();
     let module = folder.path().join("filter.wat");
@@ -192,7 +189,7 @@ fn a_filter_that_blocks_one_queue_is_an_error_although_it_works_on_another() {
         let answer = client.call(&lab.cluster.filter_servers()[0], request, WAIT.0);
         runtime.block_on(answer).unwrap().code
     };
-    let state = || lab.json("filterList")[0]["filters"][0]["state"].clone();
+    let state = || lab.json("filter list")[0]["filters"][0]["state"].clone();
     assert_eq!(
         (pull(0), pull(1)),
         (response::SYSTEM_ERROR, response::SUCCESS)
@@ -213,7 +210,7 @@ fn two_problems_of_a_broker_are_two_findings() {
     lab.ok("updateBrokerConfig -b broker-a -k brokerPermission -v 0");
     let text = lab.ok("cluster health");
     assert_eq!(text.matches("ERROR cannot do its job").count(), 2, "{text}");
-    let status = lab.ok("status");
+    let status = lab.ok("cluster describe");
     assert!(
         status.contains("read-only") && status.contains("consumers are refused"),
         "{status}"
@@ -288,7 +285,7 @@ fn the_lost_messages_of_a_stopped_group_are_named() {
     lab.ok("topic consume Orders -g billing --max 1 --idle 60");
     lab.send("Orders", "unread", "");
     lab.stored("Orders", 2);
-    lab.ok("purgeTopic -t Orders --yes");
+    lab.ok("topic purge Orders --yes");
     let loss = "group billing has lost 1 unread message of Orders at broker-a";
     let described = lab.line("group describe billing");
     assert!(described.err.contains(loss), "{described:?}");

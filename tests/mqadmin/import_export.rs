@@ -49,7 +49,7 @@ fn messages_from_lines_files_and_json_can_be_exported_again() {
     lab.topic("Piped", 1);
     let run = with_input(
         &lab,
-        "send Piped -b broker-a -c TagA --property price=7",
+        "topic produce Piped -b broker-a -c TagA --property price=7",
         "one\n\ntwo\nthrée\n",
     );
     assert_eq!((run.status, run.err.as_str()), (0, ""), "{run:?}");
@@ -58,28 +58,33 @@ fn messages_from_lines_files_and_json_can_be_exported_again() {
         "{run:?}"
     );
     lab.stored("Piped", 3);
-    let out = lab.ok("consume Piped --each json");
+    let out = lab.ok("topic consume Piped --each json");
     assert_eq!(bodies(&out), ["one", "two", "thrée"]);
     let first: Value = serde_json::from_str(out.lines().next().unwrap()).unwrap();
     assert_eq!(
         (&first["tags"], &first["properties"]["price"]),
         (&json!("TagA"), &json!("7"))
     );
-    assert_eq!(lab.ok("consume Piped --each body"), "one\ntwo\nthrée\n");
-    assert_eq!(lab.ok("consume Piped --each body -c 2"), "one\ntwo\n");
-    assert_eq!(lab.ok("consume Piped -s NoSuchTag"), "");
+    assert_eq!(
+        lab.ok("topic consume Piped --each body"),
+        "one\ntwo\nthrée\n"
+    );
+    assert_eq!(lab.ok("topic consume Piped --each body -c 2"), "one\ntwo\n");
+    assert_eq!(lab.ok("topic consume Piped -s NoSuchTag"), "");
 
     // `sendMessage` can read what `consumeMessage` has written.
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("piped.jsonl");
     let file = file.display();
-    let report = lab.json(&format!("consume Piped --each json -f {file}"));
+    let report = lab.json(&format!("topic consume Piped --each json -f {file}"));
     assert_eq!(report["messages"], 3);
     lab.topic("PipedCopy", 1);
-    let report = lab.json(&format!("send PipedCopy --each json -f {file} -b broker-b"));
+    let report = lab.json(&format!(
+        "topic produce PipedCopy --each json -f {file} -b broker-b"
+    ));
     assert_eq!((&report["sent"], &report["failed"]), (&json!(3), &json!(0)));
     lab.stored("PipedCopy", 3);
-    let copy = lab.ok("consume PipedCopy --each json");
+    let copy = lab.ok("topic consume PipedCopy --each json");
     assert_eq!(bodies(&copy), ["one", "two", "thrée"]);
     let first: Value = serde_json::from_str(copy.lines().next().unwrap()).unwrap();
     assert_eq!(
@@ -89,29 +94,32 @@ fn messages_from_lines_files_and_json_can_be_exported_again() {
 
     lab.topic("Whole", 1);
     assert_eq!(
-        lab.json(&format!("send Whole --each file -f {file}"))["sent"],
+        lab.json(&format!("topic produce Whole --each file -f {file}"))["sent"],
         1
     );
-    assert_eq!(lab.json("send Whole -p single -k k1")["sent"], 1);
-    assert_eq!(lab.json("send Whole -p never --dry-run")["messages"], 1);
+    assert_eq!(lab.json("topic produce Whole -p single -k k1")["sent"], 1);
+    assert_eq!(
+        lab.json("topic produce Whole -p never --dry-run")["messages"],
+        1
+    );
 
     let run = with_input(
         &lab,
-        "send Whole --each json",
+        "topic produce Whole --each json",
         "{\"body\":\"good\"}\nnonsense\n",
     );
     assert_eq!(run.status, exit::INCOMPLETE, "{run:?}");
     assert!(run.err.contains("line 2: no JSON"), "{run:?}");
-    let run = with_input(&lab, "send Whole --each json", "nonsense\n");
+    let run = with_input(&lab, "topic produce Whole --each json", "nonsense\n");
     assert_eq!(run.status, exit::USAGE, "{run:?}");
     assert_eq!(
-        lab.line("send Whole -f /no/such/file").status,
+        lab.line("topic produce Whole -f /no/such/file").status,
         exit::NOT_FOUND
     );
-    lab.fails("send Whole -p x -i 0", exit::USAGE);
-    lab.fails("send Whole -p x --each word", exit::USAGE);
-    lab.fails("consume NoSuchTopic", exit::NOT_FOUND);
-    lab.fails("consume Whole --each word", exit::USAGE);
+    lab.fails("topic produce Whole -p x -i 0", exit::USAGE);
+    lab.fails("topic produce Whole -p x --each word", exit::USAGE);
+    lab.fails("topic consume NoSuchTopic", exit::NOT_FOUND);
+    lab.fails("topic consume Whole --each word", exit::USAGE);
 }
 
 #[test]
@@ -132,10 +140,12 @@ fn files_saved_by_windows_hold_the_same_messages() {
             let file = folder.path().join("messages");
             std::fs::write(&file, bytes).unwrap();
             let file = file.display();
-            lab.ok(&format!("send {topic} --each {each} -f {file} -b broker-a"));
+            lab.ok(&format!(
+                "topic produce {topic} --each {each} -f {file} -b broker-a"
+            ));
             lab.stored(&topic, 3);
             assert_eq!(
-                lab.ok(&format!("consume {topic} --each body")),
+                lab.ok(&format!("topic consume {topic} --each body")),
                 "one\ntwo \nthr\u{e9}e\n"
             );
         }
@@ -152,26 +162,31 @@ fn exported_messages_can_be_imported_without_loss() {
         lab.topic(topic, 1);
     }
     lab.ok(&format!(
-        "send Exported --each file -f {} -b broker-a -k k1 -c TagA --property a=1",
+        "topic produce Exported --each file -f {} -b broker-a -k k1 -c TagA --property a=1",
         binary.display()
     ));
     lab.stored("Exported", 1);
     for line in [
-        "consume Exported --max 1",
+        "topic consume Exported --max 1",
         "queryMsgByOffset -t Exported -b broker-a -i 0 -o 0",
     ] {
         assert_eq!(lab.json(line)["bodyHex"], "009f92960aff", "{line}");
     }
-    let exported = lab.ok("consume Exported --each json");
+    let exported = lab.ok("topic consume Exported --each json");
     // Messages that a consumer has sent back, with properties that the client has added.
     let exported = exported.replace(
         r#""properties":{"#,
         r#""properties":{"RETRY_TOPIC":"Exported","ORIGIN_MESSAGE_ID":"7","#,
     );
-    let run = with_input(&lab, "send Imported --each json -b broker-a", &exported);
+    let run = with_input(
+        &lab,
+        "topic produce Imported --each json -b broker-a",
+        &exported,
+    );
     assert_eq!(run.status, 0, "{run:?}");
     lab.stored("Imported", 1);
-    let imported: Value = serde_json::from_str(&lab.ok("consume Imported --each json")).unwrap();
+    let imported: Value =
+        serde_json::from_str(&lab.ok("topic consume Imported --each json")).unwrap();
     let exported: Value = serde_json::from_str(&exported).unwrap();
     for field in ["body", "bodyHex", "tags", "keys", "flag"] {
         assert_eq!(imported[field], exported[field], "{field}");
@@ -183,10 +198,14 @@ fn exported_messages_can_be_imported_without_loss() {
 fn a_group_consumes_and_its_offsets_are_stored() {
     let lab = Lab::shared();
     lab.topic("Grouped", 1);
-    with_input(&lab, "send Grouped -b broker-a", "one\ntwo\nthree\n");
-    let out = lab.ok("consume Grouped -g GroupedCG --each body -c 2 --idle 60");
+    with_input(
+        &lab,
+        "topic produce Grouped -b broker-a",
+        "one\ntwo\nthree\n",
+    );
+    let out = lab.ok("topic consume Grouped -g GroupedCG --each body -c 2 --idle 60");
     assert_eq!(out, "one\ntwo\n");
-    let out = lab.ok("consume Grouped -g GroupedCG --each body -c 1 --idle 60");
+    let out = lab.ok("topic consume Grouped -g GroupedCG --each body -c 1 --idle 60");
     assert_eq!(out, "three\n");
 }
 
@@ -218,7 +237,7 @@ fn a_group_goes_on_if_its_queue_is_replaced_while_it_writes_a_message() {
     let lab = Lab::start(&[], 1);
     lab.topic("T", 1);
     let longer_than_a_pipe = "x".repeat(2 << 20);
-    with_input(&lab, "send T", &format!("{longer_than_a_pipe}\n"));
+    with_input(&lab, "topic produce T", &format!("{longer_than_a_pipe}\n"));
     let line = "topic consume T -g G --each body --max 2 --idle 60 -n";
     let mut command = tool();
     command.args(line.split(' ')).arg(lab.name_server());
@@ -258,6 +277,7 @@ fn tail_shows_new_messages_that_match() {
     let mut child = Going(
         tool()
             .args([
+                "topic",
                 "tail",
                 "Tailed",
                 "-s",
@@ -294,10 +314,10 @@ fn tail_shows_new_messages_that_match() {
 
     // Prints the last messages of each queue, and ends.
     lab.stored("Tailed", 3);
-    let mut all: Vec<String> = bodies(&lab.ok("tail Tailed --last 10 --max 3 -o json"));
+    let mut all: Vec<String> = bodies(&lab.ok("topic tail Tailed --last 10 --max 3 -o json"));
     all.sort();
     assert_eq!(all, ["old", "unwanted", "wanted"]);
-    lab.fails("tail NoSuchTopic", exit::NOT_FOUND);
+    lab.fails("topic tail NoSuchTopic", exit::NOT_FOUND);
 }
 
 #[test]
@@ -306,13 +326,14 @@ fn tail_filters_by_an_expression_or_a_module() {
     lab.topic("Priced", 1);
     let run = with_input(
         &lab,
-        "send Priced --each json -b broker-a",
+        "topic produce Priced --each json -b broker-a",
         "{\"body\":\"cheap\",\"properties\":{\"SequenceId\":\"3\"}}\n\
          {\"body\":\"dear\",\"properties\":{\"SequenceId\":\"30\"}}\n",
     );
     assert_eq!(run.status, 0, "{run:?}");
     lab.stored("Priced", 2);
     let run = finish(tool().args([
+        "topic",
         "tail",
         "Priced",
         "--sql",
@@ -333,6 +354,7 @@ fn tail_filters_by_an_expression_or_a_module() {
         run.err
     );
     let run = finish(tool().args([
+        "topic",
         "tail",
         "Priced",
         "--sql",
@@ -347,7 +369,7 @@ fn tail_filters_by_an_expression_or_a_module() {
     let module = folder.path().join("odd.wat");
     std::fs::write(&module, super::filters::modulo(2, 1)).unwrap();
     let out = lab.ok(&format!(
-        "tail Priced --wasm {} --last 9 --max 1 -o json",
+        "topic tail Priced --wasm {} --last 9 --max 1 -o json",
         module.display()
     ));
     assert_eq!(bodies(&out), ["cheap"]);
@@ -362,11 +384,15 @@ fn an_import_keeps_queues_order_ids_and_born_times() {
     }
     for queue in [0, 3] {
         let steps: String = (0..100).map(|step| format!("{queue}-{step}\n")).collect();
-        let run = with_input(&lab, &format!("send From -b broker-a -i {queue}"), &steps);
+        let run = with_input(
+            &lab,
+            &format!("topic produce From -b broker-a -i {queue}"),
+            &steps,
+        );
         assert_eq!(run.status, 0, "{run:?}");
     }
     lab.stored("From", 200);
-    let exported = lab.ok("consume From --each json");
+    let exported = lab.ok("topic consume From --each json");
     // The messages of one original queue, in the order in which they are consumed.
     let of_queue = |lines: &str, queue: &str, fields: &[&str]| -> Vec<Vec<Value>> {
         let all = lines
@@ -378,10 +404,14 @@ fn an_import_keeps_queues_order_ids_and_born_times() {
     };
     let fields = ["body", "id", "born", "queueId"];
     for (topic, kept) in [("Same", &fields[..]), ("Fewer", &fields[..3])] {
-        let run = with_input(&lab, &format!("send {topic} --each json"), &exported);
+        let run = with_input(
+            &lab,
+            &format!("topic produce {topic} --each json"),
+            &exported,
+        );
         assert_eq!((run.status, run.err.as_str()), (0, ""), "{run:?}");
         lab.stored(topic, 200);
-        let copy = lab.ok(&format!("consume {topic} --each json"));
+        let copy = lab.ok(&format!("topic consume {topic} --each json"));
         for queue in ["0-", "3-"] {
             assert_eq!(
                 of_queue(&copy, queue, kept),
@@ -397,7 +427,7 @@ fn lines_of_an_open_pipe_are_sent_at_once_and_counted_after_a_signal() {
     let lab = Lab::shared();
     lab.topic("OpenPipe", 1);
     let mut child = tool()
-        .args(["send", "OpenPipe", "-n", lab.name_server()])
+        .args(["topic", "produce", "OpenPipe", "-n", lab.name_server()])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())

@@ -14,7 +14,7 @@ fn servers_refuse_wrong_settings() {
         [
             "getBrokerConfig -b broker-a",
             "getNamesrvConfig",
-            "groupList",
+            "group list",
             "kvList -s ORDER_TOPIC_CONFIG",
         ]
         .map(|line| lab.ok(line))
@@ -91,10 +91,13 @@ fn the_tool_refuses_wrong_values_of_options_and_variables() {
         ("cloneGroupOffset -s A -d B -t T -o ture", "true or false"),
         ("clusterList -i 1 --times 0", "--times is 0"),
         ("startMonitoring --times 0", "--times is 0"),
-        ("send T x --delay 30", "the highest level is 18"),
-        ("send T x --property a=1 --property a=2", "given twice"),
-        ("send T x --property =1", "name=value"),
-        ("send T x --at +2", "is not a time"),
+        ("topic produce T x --delay 30", "the highest level is 18"),
+        (
+            "topic produce T x --property a=1 --property a=2",
+            "given twice",
+        ),
+        ("topic produce T x --property =1", "name=value"),
+        ("topic produce T x --at +2", "is not a time"),
         ("printMsg -t T -b today -e yesterday", "is after"),
         ("queryMsgByKey -t T -k k --begin now --end -2h", "is after"),
         ("queryMsgById -i ,", "names no id"),

@@ -273,3 +273,11 @@ fn a_name_or_type_that_is_not_documented_is_found() {
         );
     }
 }
+
+/// The name of the command that `words` begin with: a flat one, or a noun with its verb.
+pub(crate) fn command_name(words: &[&str]) -> String {
+    const NOUNS: &[&str] = &[
+        "archive", "cluster", "dlq", "filter", "group", "quota", "timer", "topic", "user",
+    ];
+    words[..1 + usize::from(NOUNS.contains(&words[0]))].join(" ")
+}

@@ -28,7 +28,7 @@ fn old_versions_that_are_not_in_use_make_room_for_new_ones() {
         let lab = &scene.lab;
         let file = scene.folder.path().join("bulky.wasm");
         std::fs::write(&file, bulky(7 << 20)).unwrap();
-        let deploy = |name| lab.line(&format!("filterDeploy {name} {}", file.display()));
+        let deploy = |name| lab.line(&format!("filter deploy {name} {}", file.display()));
         for _ in 1..=3 {
             scene.deploy("small", DIVISIBLE);
         }
@@ -37,7 +37,7 @@ fn old_versions_that_are_not_in_use_make_room_for_new_ones() {
             let run = deploy("big");
             assert!(run.out.ends_with("is deployed at broker-a\n"), "{run:?}");
         }
-        assert_eq!(lab.line("filterAttach big@1 -g G -t T").status, 0);
+        assert_eq!(lab.line("filter attach big@1 -g G -t T").status, 0);
         for (name, displaced) in [("big", "big@2"), ("other", "big@3")] {
             let run = deploy(name);
             assert!(
@@ -45,9 +45,9 @@ fn old_versions_that_are_not_in_use_make_room_for_new_ones() {
                 "{run:?}"
             );
         }
-        let before = lab.json("filterVersions");
+        let before = lab.json("filter versions");
         assert!(deploy("third").err.contains("32 MiB"));
-        assert_eq!(lab.json("filterVersions"), before);
+        assert_eq!(lab.json("filter versions"), before);
     }
 }
 
@@ -57,13 +57,13 @@ fn deploying_waits_for_a_slow_compilation_and_for_its_error() {
         Scene::with_filter_server(crate::cluster_builder(), ["filterCompileWait=1"]);
     scene.send(A, 0..4);
     scene.deploy("f", DIVISIBLE);
-    scene.lab.ok("filterAttach f -g G -t T --param by=2");
+    scene.lab.ok("filter attach f -g G -t T --param by=2");
     assert_eq!(scene.gets(0, "G", 4), [0, 2]);
     let trapping =
         scene.file(&modulo(2, 0).replace("(memory", "(func $s unreachable) (start $s) (memory"));
     let refusal = scene
         .lab
-        .fails(&format!("filterDeploy f {trapping}"), exit::REFUSED);
+        .fails(&format!("filter deploy f {trapping}"), exit::REFUSED);
     assert!(refusal.contains("does not start"), "{refusal}");
 }
 
@@ -73,8 +73,8 @@ fn a_new_go_project_is_tested_built_and_deployed() {
     let (scene, _server) = Scene::with_filter_server(crate::cluster_builder(), []);
     let lab = &scene.lab;
     let project = scene.folder.path().join("orders");
-    let made = lab.ok(&format!("filterNew {} --template go", project.display()));
-    // `filterTest` would compile the module a second time.
+    let made = lab.ok(&format!("filter new {} --template go", project.display()));
+    // `filter test` would compile the module a second time.
     let mut script = Vec::from_iter(
         made.lines()
             .filter(|line| line.starts_with("  ") && !line.contains("mqadmin")),
@@ -91,14 +91,14 @@ fn a_new_go_project_is_tested_built_and_deployed() {
     ]));
     assert!(built.status == 0 && built.out.contains("PASS"), "{built:?}");
     let deployed = lab.line(&format!(
-        "filterDeploy orders {}/orders.wasm",
+        "filter deploy orders {}/orders.wasm",
         project.display()
     ));
     assert!(
         deployed.status == 0 && deployed.err.starts_with("compiling orders"),
         "{deployed:?}"
     );
-    let attached = lab.line("filterAttach orders -g G -t T --param least=50 --on-error drop");
+    let attached = lab.line("filter attach orders -g G -t T --param least=50 --on-error drop");
     assert!(
         attached.status == 0 && !attached.err.contains("still compiling"),
         "{attached:?}"

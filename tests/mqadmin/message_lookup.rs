@@ -208,7 +208,7 @@ fn a_search_shows_only_the_topics_and_groups_of_its_user() {
         for group in ["mine", "theirs"] {
             ok(&format!("group seek {group} -t {topic} --to start"));
             ok(&format!(
-                "skipMessage -g {group} -t {topic} -b broker-a -i 0 --offset 0 --dead-letter"
+                "group skip {group} -t {topic} -b broker-a -i 0 --offset 0 --dead-letter"
             ));
         }
     }
@@ -271,7 +271,7 @@ fn a_filter_that_blocks_the_queue_is_named() {
 fn a_message_that_a_group_has_jumped_over_is_skipped_until_the_group_goes_back() {
     let lab = Lab::start(&[], 1);
     lab.topic("T", 1);
-    lab.ok("send T first -k first");
+    lab.ok("topic produce T first -k first");
     lab.stored("T", 1);
     let states = |key: &str, pulling: &str, receiving: &str| {
         wait_for_locations(
@@ -293,7 +293,7 @@ fn a_message_that_a_group_has_jumped_over_is_skipped_until_the_group_goes_back()
     seek("start");
     states("first", "waiting", "waiting");
     lab.ok("topic consume T -g pulling --max 1 --idle 60");
-    lab.ok("send T second -k second");
+    lab.ok("topic produce T second -k second");
     lab.stored("T", 2);
     seek("end");
     states("first", "consumed", "skipped");

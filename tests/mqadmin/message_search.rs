@@ -1,4 +1,4 @@
-//! `findMessages`, the same selection in `consume` and `tail`, ways to read a body, and sorted lists.
+//! `topic search`, the same selection in `consume` and `tail`, ways to read a body, and sorted lists.
 
 use serde_json::Value;
 
@@ -22,7 +22,7 @@ fn fill(lab: &Lab, topic: &str, count: i64) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, (0..count).map(line).collect::<String>()).unwrap();
     let path = file.path().display();
-    lab.ok(&format!("send {topic} --each json -f {path}"));
+    lab.ok(&format!("topic produce {topic} --each json -f {path}"));
     lab.stored(topic, count);
 }
 
@@ -58,12 +58,12 @@ fn a_search_an_export_and_a_tail_select_the_same_messages() {
         ("-s Third --sql n>20 --text 2", vec![21, 24, 27]),
     ] {
         let expected = named(numbers);
-        let (found, stops) = all_pages(&lab, &format!("findMessages FindSame {selection}"));
+        let (found, stops) = all_pages(&lab, &format!("topic search FindSame {selection}"));
         assert_eq!((&found, stops.len()), (&expected, 0), "{selection}");
         let count = expected.len();
         for command in [
-            "consume FindSame".to_owned(),
-            format!("tail FindSame --last 30 --max {count}"),
+            "topic consume FindSame".to_owned(),
+            format!("topic tail FindSame --last 30 --max {count}"),
         ] {
             let out = lab.ok(&format!("{command} {selection}"));
             let mut shown = Vec::from_iter(out.lines().filter_map(|line| line.rsplit(' ').next()));
@@ -71,8 +71,9 @@ fn a_search_an_export_and_a_tail_select_the_same_messages() {
             assert_eq!(shown, expected, "{command} {selection}");
         }
     }
-    let as_group = "consume FindSame -g FindSameGroup --each body --max 1";
-    let as_new_group = "consume FindSame -g FindNewGroup --each body --max 1 --sql n=3 --idle 0";
+    let as_group = "topic consume FindSame -g FindSameGroup --each body --max 1";
+    let as_new_group =
+        "topic consume FindSame -g FindNewGroup --each body --max 1 --sql n=3 --idle 0";
     assert_eq!(lab.ok(as_new_group), "n-3\n");
     lab.ok("group create FindSameGroup");
     for selection in ["-s Third", "--sql n>26", "-s Third --sql n>26 --skip-rest"] {
@@ -87,11 +88,11 @@ fn a_search_an_export_and_a_tail_select_the_same_messages() {
 fn a_period_includes_its_beginning_and_not_its_end() {
     let lab = Lab::shared();
     fill(&lab, "FindPeriod", 200);
-    let all = lab.json("findMessages FindPeriod --max 200");
+    let all = lab.json("topic search FindPeriod --max 200");
     let times = all["messages"].as_array().unwrap().iter();
     let times = Vec::from_iter(times.map(|message| message["stored"].as_i64().unwrap()));
     assert!(times.iter().rev().is_sorted(), "newest first: {times:?}");
-    let newest = lab.json("findMessages FindPeriod --max 7");
+    let newest = lab.json("topic search FindPeriod --max 7");
     assert_eq!(bodies(&newest), bodies(&all)[..7]);
     for (begin, end) in [
         (times[150], times[50] + 1),
@@ -103,9 +104,9 @@ fn a_period_includes_its_beginning_and_not_its_end() {
             .filter(|time| (begin..end).contains(time))
             .count();
         let period = format!("FindPeriod --begin {begin} --end {end}");
-        let found = lab.json(&format!("findMessages {period} --max 200"));
+        let found = lab.json(&format!("topic search {period} --max 200"));
         assert_eq!(bodies(&found).len(), inside, "{period}");
-        let exported = lab.ok(&format!("consume {period} --each json"));
+        let exported = lab.ok(&format!("topic consume {period} --each json"));
         assert_eq!(exported.lines().count(), inside, "{period}");
     }
 }
@@ -115,15 +116,15 @@ fn a_search_that_stops_goes_on_without_losing_or_repeating_a_message() {
     let lab = Lab::shared();
     fill(&lab, "FindOn", 300);
     let thirds = named((0..300).step_by(3));
-    let (found, stops) = all_pages(&lab, "findMessages FindOn -s Third --max 30");
+    let (found, stops) = all_pages(&lab, "topic search FindOn -s Third --max 30");
     assert_eq!((&found, stops), (&thirds, vec![Value::from("max"); 3]));
-    let (found, stops) = all_pages(&lab, "findMessages FindOn -s Third --limit 70");
+    let (found, stops) = all_pages(&lab, "topic search FindOn -s Third --limit 70");
     assert_eq!((&found, stops), (&thirds, vec![Value::from("limit"); 4]));
-    let text = lab.ok("findMessages FindOn --text absent --limit 3 --dry-run");
+    let text = lab.ok("topic search FindOn --text absent --limit 3 --dry-run");
     let expected = "0 found, 3 searched, 297 not searched\n\
                     The search has stopped at --limit 3. To go on, repeat it with --resume broker-a:";
     assert!(text.starts_with(expected), "{text}");
-    let text = lab.ok("findMessages FindOn --text absent --limit 0");
+    let text = lab.ok("topic search FindOn --text absent --limit 0");
     assert_eq!(text, "0 found, 300 searched, 0 not searched\n");
 }
 
@@ -137,7 +138,7 @@ fn queues_that_cannot_be_read_are_named_and_searched_later() {
         ))
     };
     allow(false);
-    let run = lab.line("findMessages FindLater -o json");
+    let run = lab.line("topic search FindLater -o json");
     assert!(
         run.status == exit::INCOMPLETE && run.err.contains(lab.broker(1)),
         "{run:?}"
@@ -146,7 +147,7 @@ fn queues_that_cannot_be_read_are_named_and_searched_later() {
     assert_eq!(first["stopped"], "error");
     allow(true);
     let resume = first["resume"].as_str().unwrap();
-    let second = lab.json(&format!("findMessages FindLater --resume {resume}"));
+    let second = lab.json(&format!("topic search FindLater --resume {resume}"));
     let mut both = [bodies(&first), bodies(&second)].concat();
     both.sort();
     assert_eq!(both, named(0..20));
@@ -156,7 +157,7 @@ fn queues_that_cannot_be_read_are_named_and_searched_later() {
 fn a_bar_shows_the_progress_of_a_search() {
     let lab = Lab::shared();
     fill(&lab, "FindBar", 5);
-    let (status, shown) = on_terminal(lab.name_server(), "findMessages FindBar", "", false);
+    let (status, shown) = on_terminal(lab.name_server(), "topic search FindBar", "", false);
     assert!(
         status == 0 && shown.contains(" of 5 messages searched"),
         "{shown:?}"
@@ -169,38 +170,42 @@ fn a_wrong_selection_is_refused_with_its_remedy() {
     fill(&lab, "FindWrong", 1);
     for (line, status, text) in [
         (
-            "findMessages FindWrong --begin soon",
+            "topic search FindWrong --begin soon",
             exit::USAGE,
             "is not a time",
         ),
         (
-            "findMessages FindWrong --begin -1h --end -2h",
+            "topic search FindWrong --begin -1h --end -2h",
             exit::USAGE,
             "must be before its end",
         ),
-        ("findMessages FindWrong -s ||", exit::USAGE, "names no tag"),
+        ("topic search FindWrong -s ||", exit::USAGE, "names no tag"),
         (
-            "findMessages FindWrong --sql n>>1",
+            "topic search FindWrong --sql n>>1",
             exit::REFUSED,
             "subscription failed",
         ),
         (
-            "findMessages FindWrong --resume here",
+            "topic search FindWrong --resume here",
             exit::USAGE,
             "not a place to resume",
         ),
         (
-            "findMessages FindWrong --resume gone:5",
+            "topic search FindWrong --resume gone:5",
             exit::NOT_FOUND,
             "broker gone has no queue",
         ),
         (
-            "findMessages FindWrong --max 0",
+            "topic search FindWrong --max 0",
             exit::USAGE,
             "from 1 to 10000",
         ),
-        ("findMessages FindNoTopic", exit::NOT_FOUND, "FindNoTopic"),
-        ("consume FindWrong -g G --text a", exit::USAGE, "would lose"),
+        ("topic search FindNoTopic", exit::NOT_FOUND, "FindNoTopic"),
+        (
+            "topic consume FindWrong -g G --text a",
+            exit::USAGE,
+            "would lose",
+        ),
         (
             "topicList --sort age",
             exit::USAGE,
@@ -228,7 +233,7 @@ fn a_body_is_formatted_or_written_to_a_file() {
     std::fs::write(&sent, &bytes).unwrap();
     let id = lab.send("FindBody", r#"{"z":1.10,"a":2}"#, "-b broker-a -i 0");
     lab.ok(&format!(
-        "send FindBody -b broker-a --each file -f {}",
+        "topic produce FindBody -b broker-a --each file -f {}",
         sent.display()
     ));
     lab.stored("FindBody", 2);
@@ -270,7 +275,7 @@ fn lists_are_sorted_by_their_figures() {
     for (topic, group, count, offset) in [("A", "a", 1, 1), ("Big", "b", 3, 2), ("Late", "c", 2, 0)]
     {
         lab.topic(topic, 1);
-        lab.ok(&format!("send {topic} {}", "x ".repeat(count)));
+        lab.ok(&format!("topic produce {topic} {}", "x ".repeat(count)));
         lab.stored(topic, count as i64);
         lab.ok(&format!("updateSubGroup -b broker-a -g {group}"));
         lab.topic(&format!("%RETRY%{group}"), 1);

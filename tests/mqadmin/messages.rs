@@ -307,7 +307,7 @@ fn a_binary_body_is_shown_in_hexadecimal() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, r#"{"bodyHex":"001b5bff"}"#).unwrap();
     lab.ok(&format!(
-        "send Binary -b broker-a --each json --file {}",
+        "topic produce Binary -b broker-a --each json --file {}",
         file.path().display()
     ));
     lab.stored("Binary", 1);
@@ -315,7 +315,7 @@ fn a_binary_body_is_shown_in_hexadecimal() {
         "queryMsgByOffset -t Binary -b broker-a -i 0 -o 0",
         "printMsg -t Binary",
         "consumeMessage -t Binary",
-        "tail Binary --last 1 --max 1",
+        "topic tail Binary --last 1 --max 1",
     ] {
         let text = lab.ok(line);
         assert!(
@@ -379,7 +379,7 @@ fn only_a_group_that_has_handled_a_message_is_said_to_have_consumed_it() {
 fn one_plain_message_with_properties_is_sent_and_shown() {
     let lab = Lab::shared();
     lab.topic("Plain", 1);
-    let sent = lab.ok("send Plain x -b broker-a --property a=1 --property b=2,c=3");
+    let sent = lab.ok("topic produce Plain x -b broker-a --property a=1 --property b=2,c=3");
     assert!(sent.starts_with("1 message sent"), "{sent}");
     lab.stored("Plain", 1);
     let query = "queryMsgByOffset -t Plain -b broker-a -i 0 -o 0";
@@ -392,7 +392,7 @@ fn one_plain_message_with_properties_is_sent_and_shown() {
     lab.fails("topicList --json -o text", exit::USAGE);
     for line in [
         query,
-        "consume Plain",
+        "topic consume Plain",
         "queryCq -t Plain -q 0 -i 0 -b broker-a",
     ] {
         let text = lab.ok(line);

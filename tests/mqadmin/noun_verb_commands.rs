@@ -34,7 +34,7 @@ fn the_help_fits_one_screen_and_a_wrong_guess_is_answered() {
     assert!(bare("topic").out.contains("\n  alter "));
     let of_alias = bare("cluster health --help").out;
     assert!(
-        of_alias.contains("usage: mqadmin cluster health") && !of_alias.contains("clusterDiagnose"),
+        of_alias.contains("usage: mqadmin cluster health") && !of_alias.contains("cluster health"),
         "{of_alias}"
     );
     assert!(bare("help topic create").out.contains("--queues"));

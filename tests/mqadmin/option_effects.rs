@@ -8,8 +8,8 @@ use super::support::{Lab, WAIT, commit, exit, runtime};
 fn an_option_without_effect_is_refused() {
     let lab = Lab::shared();
     for (line, option) in [
-        ("send T orders.jsonl --each json", "--each"),
-        ("send T -p x --each file", "--each"),
+        ("topic produce T orders.jsonl --each json", "--each"),
+        ("topic produce T -p x --each file", "--each"),
         (
             "updateTopic -t T -b broker-a -c DefaultCluster",
             "--clusterName",
@@ -23,13 +23,16 @@ fn an_option_without_effect_is_refused() {
         ("clusterRT -m hall --times 1", "--machine-room"),
         ("configCheck x.conf -c Other", "--clusterName"),
         ("configCheck --role namesrv", "--role"),
-        ("consume T --idle 0", "--idle"),
+        ("topic consume T --idle 0", "--idle"),
         ("consumerProgress -s true", "--showClientIP"),
         ("consumerStatus -g G -i one -b broker-a", "--brokerAddr"),
         ("exportMetadata -c C -t -g", "--subscriptionGroup"),
         ("exportMetadata -c C -g -s", "--specialTopic"),
-        ("filterTest f -f x --beginTimestamp -2h", "--beginTimestamp"),
-        ("filterTest f -f x --endTimestamp -2h", "--endTimestamp"),
+        (
+            "filter test f -f x --beginTimestamp -2h",
+            "--beginTimestamp",
+        ),
+        ("filter test f -f x --endTimestamp -2h", "--endTimestamp"),
         ("printMsg -t T -d false -c hex", "--charsetName"),
         ("printMsgByQueue -t T -a b -i 0 -d true", "--printBody"),
         ("queryMsgById -i x -s true -g G -d one", "--sendMessage"),
@@ -62,9 +65,9 @@ fn stray_words_and_missing_values_are_refused() {
         ("clusterList -m false", "\"false\" belongs to no"),
         ("createUser -c C -u u -p two words", "a word belongs to no"),
         ("cleanUnusedTopic --brokerAddr=", "must not be empty"),
-        ("consume T --group=", "must not be empty"),
-        ("send T x -k --dry-run", "--key needs a value"),
-        ("consume T --each body --json", "different forms"),
+        ("topic consume T --group=", "must not be empty"),
+        ("topic produce T x -k --dry-run", "--key needs a value"),
+        ("topic consume T --each body --json", "different forms"),
     ] {
         let said = lab.fails(line, exit::USAGE);
         assert!(said.contains(reason), "{line}: {said}");
@@ -185,18 +188,18 @@ fn attaching_a_filter_says_when_no_broker_knows_the_group() {
     std::fs::write(&module, super::filters::modulo(2, 0)).unwrap();
     lab.topic("T", 1);
     lab.ok("updateSubGroup -b broker-a -g billing");
-    lab.ok(&format!("filterDeploy even {}", module.path().display()));
-    let said = lab.ok("filterAttach even -g biling -t T");
+    lab.ok(&format!("filter deploy even {}", module.path().display()));
+    let said = lab.ok("filter attach even -g biling -t T");
     assert!(
         said.contains("No broker knows a group biling") && said.contains("mean billing?"),
         "{said}"
     );
     assert_eq!(
-        lab.json("filterAttach even -g other -t T")["unknownGroup"],
+        lab.json("filter attach even -g other -t T")["unknownGroup"],
         true
     );
     assert_eq!(
-        lab.json("filterAttach even -g billing -t T")["unknownGroup"],
+        lab.json("filter attach even -g billing -t T")["unknownGroup"],
         false
     );
 }
@@ -205,7 +208,7 @@ fn attaching_a_filter_says_when_no_broker_knows_the_group() {
 fn queues_that_no_group_has_read_are_kept() {
     let lab = Lab::shared();
     lab.topic("NeverRead", 4);
-    lab.ok("send NeverRead x -b broker-a -i 2");
+    lab.ok("topic produce NeverRead x -b broker-a -i 2");
     lab.stored("NeverRead", 1);
     let error = lab.fails(
         "updateTopic -b broker-a -t NeverRead -r 2 -w 2",
@@ -224,7 +227,10 @@ fn a_priority_needs_a_topic_that_delivers_by_priority() {
     let lab = Lab::shared();
     lab.topic("NoPriorities", 4);
     for topic in ["NoPriorities", "NoPrioritiesYet"] {
-        let error = lab.fails(&format!("send {topic} x --priority 3"), exit::USAGE);
+        let error = lab.fails(
+            &format!("topic produce {topic} x --priority 3"),
+            exit::USAGE,
+        );
         assert!(error.contains("message.type=PRIORITY"), "{error}");
     }
 }
@@ -233,8 +239,8 @@ fn a_priority_needs_a_topic_that_delivers_by_priority() {
 fn a_consumer_whose_output_fails_leaves_its_message_to_the_next_run() {
     let lab = Lab::shared();
     lab.topic("Unwritten", 1);
-    lab.ok("send Unwritten kept -b broker-a");
-    let consume = "consume Unwritten -g UnwrittenG -c 1 --idle 20 --each body";
+    lab.ok("topic produce Unwritten kept -b broker-a");
+    let consume = "topic consume Unwritten -g UnwrittenG -c 1 --idle 20 --each body";
     lab.fails(&format!("{consume} -f no/such/file"), exit::NOT_FOUND);
     assert_eq!(lab.ok(consume), "kept\n");
 }

@@ -14,7 +14,7 @@ fn status_shows_name_servers_brokers_filter_servers_and_groups_on_one_screen() {
     lab.ok("updateSubGroup -c DefaultCluster -g ScreenCG");
     commit(&lab, "ScreenCG", "Screen", 0);
     let text = WAIT.until("the filter servers in the routes", || {
-        let run = lab.line("status");
+        let run = lab.line("cluster describe");
         let all = lab
             .cluster
             .filter_servers()
@@ -46,7 +46,7 @@ fn status_shows_name_servers_brokers_filter_servers_and_groups_on_one_screen() {
     );
     let version = concat!("V4_9_8/minimq-", env!("CARGO_PKG_VERSION"));
     assert!(row.contains(&version), "{text}");
-    let json = lab.json("status");
+    let json = lab.json("cluster describe");
     assert_eq!(
         json["nameServers"],
         json!([{ "addr": lab.name_server(), "reached": true, "error": null }])
@@ -112,7 +112,7 @@ fn tables_for_screens_fit_80_columns() {
     let lab = Lab::shared();
     let group = "the-group-that-sends-all-invoices-of-the-whole-company-by-mail";
     lab.ok(&format!("updateSubGroup -c DefaultCluster -g {group}"));
-    for command in ["status", "top --once", "filterList"] {
+    for command in ["cluster describe", "top --once", "filter list"] {
         let mut tool = tool();
         tool.args(command.split(' '))
             .args(["-n", lab.name_server()]);
@@ -122,7 +122,7 @@ fn tables_for_screens_fit_80_columns() {
             assert!(line.chars().count() <= 80, "{command}: {line}");
         }
         let whole = match command {
-            "filterList" => &lab.cluster.filter_servers()[0],
+            "filter list" => &lab.cluster.filter_servers()[0],
             _ => lab.broker(0),
         };
         assert!(run.out.contains(whole), "{command}: {}", run.out);
@@ -130,7 +130,7 @@ fn tables_for_screens_fit_80_columns() {
 }
 
 fn kinds_and_subjects(lab: &Lab) -> Vec<(String, String)> {
-    let run = lab.line("clusterDiagnose --output json");
+    let run = lab.line("cluster health --output json");
     // If a member joins or leaves during the diagnosis, the command reports that it is incomplete.
     assert!([0, exit::INCOMPLETE].contains(&run.status), "{run:?}");
     let json: Value = serde_json::from_str(&run.out).unwrap();
@@ -163,7 +163,7 @@ fn problems_of_a_cluster_are_reported_with_reason_and_remedy() {
         found.is_empty().then_some(())
     });
     assert!(sound.is_some(), "in a sound cluster: {found:?}");
-    assert!(lab.ok("clusterDiagnose").contains("nothing found"));
+    assert!(lab.ok("cluster health").contains("nothing found"));
 
     // A group with a lag, but without members.
     lab.send("Sick", "hello", "-b broker-a -i 0");
@@ -207,7 +207,7 @@ fn problems_of_a_cluster_are_reported_with_reason_and_remedy() {
         "{found:?}"
     );
     WAIT.until("the same as text", || {
-        let text = lab.line("clusterDiagnose").out;
+        let text = lab.line("cluster health").out;
         let told = text.contains(" group without consumers: ");
         (told && text.contains("\n  remedy: ")).then_some(())
     });
@@ -221,13 +221,13 @@ fn problems_of_a_cluster_are_reported_with_reason_and_remedy() {
 fn a_name_server_that_is_away_is_told() {
     let lab = Lab::shared();
     let servers = format!("{};127.0.0.1:1", lab.name_server());
-    let run = finish(tool().args(["clusterDiagnose", "-n", &servers, "--output", "json"]));
+    let run = finish(tool().args(["cluster", "health", "-n", &servers, "--output", "json"]));
     assert_eq!(run.status, 0, "{run:?}");
     assert!(
         run.out.contains("name server away") && run.out.contains("127.0.0.1:1"),
         "{run:?}"
     );
-    let run = finish(tool().args(["status", "-n", &servers]));
+    let run = finish(tool().args(["cluster", "describe", "-n", &servers]));
     assert_eq!(run.status, exit::INCOMPLETE, "{run:?}");
     assert!(
         run.out.contains("AWAY") && run.err.contains("127.0.0.1:1"),
@@ -289,13 +289,13 @@ fn keys_groups_and_accounts_are_listed() {
     assert_eq!(lab.json("kvList -s LISTED_NS"), json!({ "k1": "v1" }));
     assert_eq!(lab.json("kvList -s NO_SUCH_NS"), json!({}));
     lab.ok("updateSubGroup -b broker-a -g ListedCG -r 7");
-    let text = lab.ok("groupList -b broker-a");
+    let text = lab.ok("group list -b broker-a");
     let row = rows(&text)
         .into_iter()
         .find(|row| row[1] == "ListedCG")
         .unwrap();
     assert_eq!((row[0], row[5]), (lab.broker(0), "7"), "{text}");
-    let all = lab.json("groupList");
+    let all = lab.json("group list");
     let own: Vec<&Value> = all
         .as_array()
         .unwrap()

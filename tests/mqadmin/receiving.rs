@@ -80,7 +80,7 @@ fn a_group_that_receives_is_shown_skipped_replayed_and_reset() {
         matches!(refused, Err(Error::ReceiveLimit { .. })),
         "{refused:?}"
     );
-    let diagnosis = lab.line("clusterDiagnose --stuck 1").out;
+    let diagnosis = lab.line("cluster health --stuck 1").out;
     limit(100);
     assert!(
         diagnosis.contains("too many in flight: group G at broker-a")
@@ -97,17 +97,17 @@ fn a_group_that_receives_is_shown_skipped_replayed_and_reset() {
         "{page}"
     );
 
-    lab.ok("skipMessage -g G -t T -b broker-a -i 0 --offset 0 --dead-letter");
+    lab.ok("group skip G -t T -b broker-a -i 0 --offset 0 --dead-letter");
     assert_eq!(figures()[..3], [1, 1, 2]);
     let waits = next();
     assert_eq!(waits.body(), "waits");
     dead_letters(&lab, "G", 1);
-    lab.ok("deadLetterReplay -g G --all");
+    lab.ok("dlq replay G --all");
     let replayed = next();
     assert_eq!(replayed.body(), "stuck");
     lab.ok("resetOffsetByTime -g G -t T -s now");
     assert_eq!(figures(), [0, 0, 4, 0]);
-    lab.ok("setQueueOffset -g G -t T -b broker-a -i 0 --from 4 --to 1");
+    lab.ok("group move G -t T -b broker-a -i 0 --from 4 --to 1");
     assert_eq!(next().body(), "done");
 
     lab.topic("U", 2);
@@ -117,7 +117,7 @@ fn a_group_that_receives_is_shown_skipped_replayed_and_reset() {
         member.run(|_| async {}).await.unwrap()
     });
     WAIT.until("the diagnosis", || {
-        lab.line("clusterDiagnose --stuck 1")
+        lab.line("cluster health --stuck 1")
             .out
             .contains("pulling and receiving: group G")
     });
@@ -157,7 +157,7 @@ fn a_fifo_topic_stays_at_failing_messages_until_they_are_skipped() {
     let first_news = handled.find(|(offset, attempts)| *offset == 2 || *attempts == 20);
     assert_eq!(first_news.map(|(_, attempts)| attempts), Some(20));
 
-    let diagnosis = lab.line("clusterDiagnose --stuck 1").out;
+    let diagnosis = lab.line("cluster health --stuck 1").out;
     let skip = "group skip G -t T -b broker-a --queue 0 --offset 0 --dead-letter";
     assert!(diagnosis.contains(skip), "{diagnosis}");
     lab.ok(skip);

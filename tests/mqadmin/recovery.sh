@@ -7,16 +7,16 @@ eventually() {
   for _ in $(seq 600); do "$@" && return; sleep 0.2; done
   return 1
 }
-shows() { mqadmin archiveStatus -t Orders --json | tr -d ' \n' | grep "\"$1\":$2[,}]"; }
-serves() { [ "$(mqadmin consume Orders --each body | xargs)" = "$1" ]; }
-archive() { mqadmin send Orders "$1"; eventually shows messages "$1"; }
+shows() { mqadmin archive describe Orders --json | tr -d ' \n' | grep "\"$1\":$2[,}]"; }
+serves() { [ "$(mqadmin topic consume Orders --each body | xargs)" = "$1" ]; }
+archive() { mqadmin topic produce Orders "$1"; eventually shows messages "$1"; }
 is_unregistered() { ! mqadmin topicRoute -t Orders; }
 stop() { kill "$1" $!; wait $! || true; eventually is_unregistered; }
 
 mqnamesrv --set bindAddress=127.0.0.1 --set "listenPort=${NAMESRV_ADDR#*:}" &
 eventually bash -c "</dev/tcp/${NAMESRV_ADDR/://}"
 mqbroker -c broker.conf &
-mqadmin clusterWait
+mqadmin cluster wait
 mqadmin updateTopic -c DefaultCluster -t Orders -r 1 -w 1 -a +reserve.time=365d
 archive 1
 . ./block-0

@@ -1,4 +1,4 @@
-//! Commands about replication: `haStatus`, `status`, `clusterDiagnose`, `getSyncStateSet`.
+//! Commands about replication: `haStatus`, `status`, `cluster health`, `getSyncStateSet`.
 
 use std::cell::Cell;
 use std::net::{SocketAddr, TcpListener};
@@ -23,7 +23,7 @@ pub(super) fn lab(builder: ClusterBuilder) -> Lab {
 }
 
 fn findings(lab: &Lab, kinds: &[&str]) -> Vec<Value> {
-    let told = lab.json("clusterDiagnose");
+    let told = lab.json("cluster health");
     let all = told["findings"].as_array().unwrap().iter();
     let wanted = |one: &&Value| kinds.iter().any(|kind| one["kind"] == *kind);
     all.filter(wanted).cloned().collect()
@@ -64,9 +64,9 @@ fn every_command_shows_a_slave_that_keeps_up() {
     let settings = lab.json("getBrokerConfig -b broker-a");
     assert_eq!(settings[lab.broker(0)]["brokerRole"], "SYNC_MASTER");
 
-    let text = lab.ok("status");
+    let text = lab.ok("cluster describe");
     assert!(text.contains("#Not Copied"), "{text}");
-    let status = lab.json("status");
+    let status = lab.json("cluster describe");
     assert_eq!(status["brokers"][0]["copyMissingBytes"], Value::Null);
     assert_eq!(status["brokers"][1]["copyMissingBytes"], 0, "{status}");
     assert_eq!(findings(&lab, &ALL_KINDS), Vec::<Value>::new());

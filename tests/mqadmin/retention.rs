@@ -1,4 +1,4 @@
-//! `reserve.time`, `purgeTopic`, and what operators see of the archive.
+//! `reserve.time`, `topic purge`, and what operators see of the archive.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ pub(crate) fn with_archive(data: &Path) -> Lab {
     let lab = start(archiving(), data);
     lab.topic("T", 1);
     lab.ok("updateTopic -c DefaultCluster -t T --patch -a +reserve.time=30d");
-    lab.ok("send T old -k first");
+    lab.ok("topic produce T old -k first");
     until_archived(&lab, 1);
     lab
 }
@@ -40,7 +40,7 @@ pub(super) fn segments(data: &Path) -> Vec<PathBuf> {
 }
 
 fn status(lab: &Lab) -> Value {
-    lab.json("archiveStatus -t T")[0].take()
+    lab.json("archive describe T")[0].take()
 }
 
 pub(super) fn until_archived(lab: &Lab, messages: i64) {
@@ -77,7 +77,7 @@ fn metric(lab: &Lab, name: &str) -> f64 {
 }
 
 fn diagnosis(lab: &Lab) -> String {
-    lab.line("clusterDiagnose --stuck 1").out
+    lab.line("cluster health --stuck 1").out
 }
 
 #[test]
@@ -121,12 +121,12 @@ fn a_time_is_given_as_people_type_it_and_should_be_the_same_on_all_brokers() {
 fn a_purge_reaches_the_brokers_that_have_the_topic() {
     let lab = Lab::start(&[], 2);
     lab.topic("T", 1);
-    lab.ok("send T a b -b broker-a -i 0");
-    lab.ok("send T c -b broker-b -i 0");
+    lab.ok("topic produce T a b -b broker-a -i 0");
+    lab.ok("topic produce T c -b broker-b -i 0");
     lab.stored("T", 3);
     commit(&lab, "G", "T", 1);
-    lab.ok("purgeTopic -t T --dry-run");
-    lab.ok("purgeTopic -t T --before -1h");
+    lab.ok("topic purge T --dry-run");
+    lab.ok("topic purge T --before -1h");
     for (wrong, status) in [
         ("-t T --before 7d", exit::USAGE),
         ("-t T --before -1", exit::USAGE),
@@ -134,20 +134,20 @@ fn a_purge_reaches_the_brokers_that_have_the_topic() {
         ("-t T -c Unknown", exit::NOT_FOUND),
         ("-t TBW102", exit::REFUSED),
     ] {
-        lab.fails(&format!("purgeTopic {wrong}"), status);
+        lab.fails(&format!("topic purge {wrong}"), status);
     }
     assert_eq!(bodies(&lab, "T").len(), 3);
-    let purged = &lab.json("purgeTopic -t T")["brokers"];
+    let purged = &lab.json("topic purge T")["brokers"];
     assert!(
         purged[0]["messages"] == 2 && purged[1]["messages"] == 1,
         "{purged}"
     );
-    lab.ok("send T d -b broker-a -i 0");
+    lab.ok("topic produce T d -b broker-a -i 0");
     lab.stored("T", 4);
     assert_eq!(bodies(&lab, "T"), [(2, "d".to_owned())]);
 
     lab.ok("updateTopic -b broker-b -t Solo");
-    let purged = lab.json("purgeTopic -c DefaultCluster -t Solo");
+    let purged = lab.json("topic purge -c DefaultCluster Solo");
     assert_eq!(purged["brokers"][0]["addr"], lab.broker(1));
 }
 
@@ -156,10 +156,10 @@ fn a_purge_is_exact_inside_a_segment_and_frees_the_archive() {
     let data = tempfile::tempdir().unwrap();
     let lab = start(archiving(), data.path());
     lab.topic("T", 1);
-    lab.ok("send T old -k same");
+    lab.ok("topic produce T old -k same");
     let between = minimq_common::clock::Clock::system().now_ms() + 1;
     lab.stored("T", 1);
-    lab.ok("send T young -k same");
+    lab.ok("topic produce T young -k same");
     lab.ok("updateTopic -c DefaultCluster -t T --patch -a +reserve.time=30d");
     until_archived(&lab, 2);
     leave_the_disk(&lab);
@@ -167,7 +167,7 @@ fn a_purge_is_exact_inside_a_segment_and_frees_the_archive() {
     assert!(metric(&lab, "minimq_archive_read_bytes_total") > 0.0);
 
     assert!(
-        lab.ok(&format!("purgeTopic -t T --before {between}"))
+        lab.ok(&format!("topic purge T --before {between}"))
             .contains("purged 1 message ")
     );
     drop(lab);
@@ -181,7 +181,7 @@ fn a_purge_is_exact_inside_a_segment_and_frees_the_archive() {
         1
     );
     assert!(status(&lab)["topics"][0]["archiveFirst"].as_i64() >= Some(between));
-    assert!(lab.ok("purgeTopic -t T").contains("purged 1 message "));
+    assert!(lab.ok("topic purge T").contains("purged 1 message "));
     WAIT.until("the deletion of the objects", || {
         segments(data.path()).is_empty()
     });
@@ -199,12 +199,12 @@ fn an_outage_shows_in_the_status_the_diagnosis_and_the_metrics() {
     let archive = data.path().join("archive");
     let away = data.path().join("away");
     std::fs::rename(&archive, &away).unwrap();
-    lab.ok("send T waits");
+    lab.ok("topic produce T waits");
     WAIT.until("the trouble", || {
         status(&lab)["trouble"].is_string()
             && metric(&lab, "minimq_archive_waiting_messages") == 1.0
     });
-    assert!(lab.ok("archiveStatus").contains("TROUBLE"));
+    assert!(lab.ok("archive describe").contains("TROUBLE"));
     assert_eq!(metric(&lab, "minimq_archive_failing"), 1.0);
     let found = diagnosis(&lab);
     assert!(
@@ -228,13 +228,13 @@ fn an_outage_shows_in_the_status_the_diagnosis_and_the_metrics() {
 fn a_damaged_segment_is_named_and_can_be_given_up() {
     let data = tempfile::tempdir().unwrap();
     let lab = with_archive(data.path());
-    lab.ok("send T sound");
+    lab.ok("topic produce T sound");
     until_archived(&lab, 2);
     leave_the_disk(&lab);
-    assert_eq!(lab.json("archiveVerify")[0]["messages"], 2);
+    assert_eq!(lab.json("archive verify")[0]["messages"], 2);
     let first = &segments(data.path())[0];
     let assert_verify_names_it = || {
-        let run = lab.line("archiveVerify -t T");
+        let run = lab.line("archive verify -t T");
         assert!(
             run.status == exit::INCOMPLETE
                 && run
@@ -250,7 +250,7 @@ fn a_damaged_segment_is_named_and_can_be_given_up() {
     assert_verify_names_it();
     std::fs::remove_file(first).unwrap();
     assert_verify_names_it();
-    let adopted = lab.line("archiveAdopt -b broker-a");
+    let adopted = lab.line("archive adopt -b broker-a");
     assert!(
         adopted.status == 0
             && adopted.out.contains("1 no longer there")
@@ -258,9 +258,9 @@ fn a_damaged_segment_is_named_and_can_be_given_up() {
         "{adopted:?}"
     );
     assert_eq!(status(&lab)["topics"][0]["lostMessages"], 1);
-    assert_eq!(lab.json("archiveVerify")[0]["sound"], true);
+    assert_eq!(lab.json("archive verify")[0]["sound"], true);
     assert_eq!(bodies(&lab, "T"), [(1, "sound".to_owned())]);
-    lab.fails("archiveVerify -b broker-a -t Unknown", exit::NOT_FOUND);
+    lab.fails("archive verify -b broker-a -t Unknown", exit::NOT_FOUND);
 }
 
 #[test]
@@ -293,24 +293,24 @@ fn a_restored_broker_deletes_orphans_only_after_an_adoption() {
     let found = diagnosis(&lab);
     assert!(found.contains("stop all members of broker-a"), "{found}");
     assert_eq!(found.matches("was restored from").count(), 1, "{found}");
-    lab.ok("archiveAdopt -b broker-a --dry-run");
+    lab.ok("archive adopt -b broker-a --dry-run");
     assert_eq!(status(&lab)["readOnly"], true);
     assert!(
-        lab.fails("archiveClean -b broker-a", exit::REFUSED)
+        lab.fails("archive clean -b broker-a", exit::REFUSED)
             .contains("archive adopt")
     );
 
-    lab.ok("archiveAdopt -b broker-a");
+    lab.ok("archive adopt -b broker-a");
     assert_eq!(status(&lab)["readOnly"], false);
     assert_eq!(
-        lab.json("archiveOrphans -b broker-a")["objects"][0]["name"],
+        lab.json("archive orphans -b broker-a")["objects"][0]["name"],
         "owner.id.f.tmp"
     );
-    lab.ok("archiveClean -b broker-a --dry-run");
+    lab.ok("archive clean -b broker-a --dry-run");
     assert!(orphan.exists());
-    assert_eq!(lab.json("archiveClean -b broker-a")["bytes"], 4);
+    assert_eq!(lab.json("archive clean -b broker-a")["bytes"], 4);
     assert!(!orphan.exists());
-    assert_eq!(lab.json("archiveVerify")[0]["messages"], 1);
+    assert_eq!(lab.json("archive verify")[0]["messages"], 1);
 }
 
 #[test]
@@ -322,8 +322,8 @@ fn the_diagnosis_names_a_damaged_segment_until_it_is_put_back() {
     let sound = std::fs::read(path).unwrap();
     for (bytes, is_damaged) in [(&sound[1..], true), (&sound[..], false)] {
         std::fs::write(path, bytes).unwrap();
-        assert_eq!(lab.line("archiveVerify").status != 0, is_damaged);
-        let found = lab.line("clusterDiagnose").out;
+        assert_eq!(lab.line("archive verify").status != 0, is_damaged);
+        let found = lab.line("cluster health").out;
         assert_eq!(
             found.contains("is missing or damaged"),
             is_damaged,

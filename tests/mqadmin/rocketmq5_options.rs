@@ -51,8 +51,8 @@ fn a_group_is_shown_in_one_topic_and_reset_in_one_queue() {
     let lab = Lab::start(&[], 1);
     lab.topic("T", 2);
     lab.topic("U", 1);
-    lab.ok("send T a b c -b broker-a -i 0");
-    lab.ok("send T d -b broker-a -i 1");
+    lab.ok("topic produce T a b c -b broker-a -i 0");
+    lab.ok("topic produce T d -b broker-a -i 1");
     lab.stored("T", 4);
     join(&lab, &["T", "U"]);
     let reset = "resetOffsetByTime -g G -t T -s now";

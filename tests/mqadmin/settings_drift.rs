@@ -48,7 +48,7 @@ fn a_topic_or_group_takes_its_settings_along() {
 fn the_diagnosis_names_what_differs_between_sets() {
     let lab = with_users(2, 1);
     let ok = |line: &str| lab.ok(&format!("{line} {ROOT}"));
-    let diagnosis = || lab.line(&format!("clusterDiagnose {ROOT}")).out;
+    let diagnosis = || lab.line(&format!("cluster health {ROOT}")).out;
     ok("updateTopic -c DefaultCluster -t T");
     ok("updateSubGroup -c DefaultCluster -g G");
     for (change, finding) in [
@@ -62,7 +62,7 @@ fn the_diagnosis_names_what_differs_between_sets() {
         ),
         ("createUser -u shop -p shop-hidden", "users differ"),
         (
-            "updateAccountQuota -u shop -a +send.rate=9",
+            "quota set user shop send.rate=9",
             "quotas differ: account shop",
         ),
         (
@@ -132,7 +132,7 @@ fn the_advice_to_repeat_a_command_is_safe() {
         .block_on(lab.cluster.stop_role(Role::Broker(1)))
         .unwrap();
     WAIT.until("the absent set", || {
-        lab.line("groupList").err.contains("none of its brokers")
+        lab.line("group list").err.contains("none of its brokers")
     });
     lab.fails(
         "updateTopic -c DefaultCluster -t OnlyB --patch -a +send.rate=1",
@@ -140,7 +140,7 @@ fn the_advice_to_repeat_a_command_is_safe() {
     );
     let removal = "updateTopic -c DefaultCluster -t T --patch -a -send.rate";
     assert_eq!(lab.line(removal).status, exit::INCOMPLETE);
-    let advice = ["skipAccumulatedMessage -g G -t T", "purgeTopic -t T"].map(|line| {
+    let advice = ["skipAccumulatedMessage -g G -t T", "topic purge T"].map(|line| {
         let said = lab.line(line).err;
         let (_, rest) = said.split_once("Run `mqadmin ").expect(&said);
         rest.split_once('`').unwrap().0.replace("SET", "broker-b")

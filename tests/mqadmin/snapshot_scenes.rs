@@ -25,19 +25,21 @@ pub(super) fn filters(lab: &Lab, book: &mut Book, folder: &Path) {
     book.take(
         Kept::Loose,
         &[
-            "filterList",
+            "filter list",
             &format!("filterPush {module} -t Snap -g SnapFilterCG --name odd"),
-            &format!("filterTest {module} -f {messages} --print"),
+            &format!("filter test {module} -f {messages} --print"),
         ],
     );
     book.json(&[
-        "filterTest",
+        "filter",
+        "test",
         &failing.to_string(),
         "-f",
         &messages.to_string(),
     ]);
     book.json(&[
-        "filterTest",
+        "filter",
+        "test",
         "--where",
         "$.total > 1",
         "-f",
@@ -46,7 +48,8 @@ pub(super) fn filters(lab: &Lab, book: &mut Book, folder: &Path) {
     let talkative = folder.join("talkative.wat").display().to_string();
     std::fs::write(&talkative, TALKATIVE).unwrap();
     book.json(&[
-        "filterTest",
+        "filter",
+        "test",
         &talkative,
         "--against",
         &talkative,
@@ -56,19 +59,19 @@ pub(super) fn filters(lab: &Lab, book: &mut Book, folder: &Path) {
         "why=none",
     ]);
     WAIT.until("the filter in the list", || {
-        let text = lab.ok("filterList");
+        let text = lab.ok("filter list");
         (text.matches("Snap@SnapFilterCG").count() == 2).then_some(())
     });
-    book.take(Kept::Loose, &["filterList"]);
-    book.text(Kept::Steady, &format!("filterDeploy odd {module}"));
-    book.json(&["filterDeploy", "odd", &failing.to_string()]);
+    book.take(Kept::Loose, &["filter list"]);
+    book.text(Kept::Steady, &format!("filter deploy odd {module}"));
+    book.json(&["filter", "deploy", "odd", &failing.to_string()]);
     book.take(
         Kept::Loose,
         &[
-            "filterAttach odd@1 -g SnapOddCG -t Snap --param unused=yes --on-error drop",
-            "filterVersions",
+            "filter attach odd@1 -g SnapOddCG -t Snap --param unused=yes --on-error drop",
+            "filter versions",
             "filterAttachments",
-            &format!("filterTest odd@1 --against odd@2 -f {messages} --max 2"),
+            &format!("filter test odd@1 --against odd@2 -f {messages} --max 2"),
         ],
     );
     book.take(
@@ -76,19 +79,19 @@ pub(super) fn filters(lab: &Lab, book: &mut Book, folder: &Path) {
         &["setConsumeMode -c DefaultCluster -t Snap -g SnapOddCG -m PULL"],
     );
     book.refused("setConsumeMode -c DefaultCluster -t Snap -g SnapOddCG -m PUSH");
-    book.refused("filterDelete odd");
-    book.text(Kept::Steady, "filterDetach -g SnapOddCG -t Snap");
-    book.text(Kept::Steady, "filterDelete odd@1");
-    book.refused(&format!("filterTest {messages} -t Snap"));
-    book.refused("filterTest /no/such/module -t Snap");
+    book.refused("filter delete odd");
+    book.text(Kept::Steady, "filter detach -g SnapOddCG -t Snap");
+    book.text(Kept::Steady, "filter delete odd@1");
+    book.refused(&format!("filter test {messages} -t Snap"));
+    book.refused("filter test /no/such/module -t Snap");
     book.masks.hide(env!("CARGO_BIN_EXE_mqadmin"), "mqadmin");
     let project = folder.join("big-orders");
-    let new = format!("filterNew {}", project.display());
+    let new = format!("filter new {}", project.display());
     // Only a dry run can succeed twice, once with text output and once with JSON.
     book.take(Kept::Steady, &[&format!("{new} --dry-run")]);
     std::fs::create_dir(&project).unwrap();
     book.refused(&new);
-    book.refused("filterNew 3rd");
+    book.refused("filter new 3rd");
     book.refused(&format!("filterPush {module} -t NoSuchTopic -g G"));
 }
 
@@ -110,7 +113,10 @@ pub(super) fn files(book: &mut Book, folder: &Path) {
             &format!("backup {backup} -b broker-a"),
             &format!("exportConfigs -c DefaultCluster -f {export}"),
             &format!("exportMetrics -c DefaultCluster -f {export}"),
-            &format!("consume Snap --max 1 --each json --file {}", out.display()),
+            &format!(
+                "topic consume Snap --max 1 --each json --file {}",
+                out.display()
+            ),
             &format!("configCheck {}", conf.display()),
         ],
     );
@@ -187,7 +193,7 @@ pub(super) fn damage(book: &mut Book, data: &Path) {
         "  why:    this broker does not deliver",
         "  remedy: `mqadmin damagedRecords`",
     ];
-    book.take(Kept::Only(&told), &["clusterDiagnose"]);
+    book.take(Kept::Only(&told), &["cluster health"]);
     book.not_done(
         Kept::Loose,
         "queryMsgByOffset -t Snap -b broker-a -i 0 -o 0",
@@ -210,33 +216,33 @@ pub(super) fn retention(book: &mut Book, data: &Path) {
     book.take(
         Kept::Loose,
         &[
-            "archiveStatus",
-            "archiveVerify",
-            "archiveAdopt -b broker-a",
-            "archiveOrphans -b broker-a",
-            "archiveRecover -t T --keep 60d",
+            "archive describe",
+            "archive verify",
+            "archive adopt -b broker-a",
+            "archive orphans -b broker-a",
+            "archive recover -t T --keep 60d",
         ],
     );
     let data = data.display();
-    let export = format!("archiveExport {data}/archive -t T");
+    let export = format!("archive export {data}/archive -t T");
     book.take(
         Kept::Loose,
         &[
-            &format!("archiveList {data}/archive"),
+            &format!("archive list {data}/archive"),
             &format!("{export} -f {data}/T.jsonl"),
         ],
     );
     book.json(&Vec::from_iter(export.split(' ')));
-    book.text(Kept::Steady, "archiveClean -b broker-a");
+    book.text(Kept::Steady, "archive clean -b broker-a");
     leave_orphan();
-    book.json(&["archiveClean", "-b", "broker-a"]);
+    book.json(&["archive", "clean", "-b", "broker-a"]);
     std::fs::write(segment, "damaged").unwrap();
-    book.json(&["archiveVerify"]);
+    book.json(&["archive", "verify"]);
     book.take(
         Kept::Steady,
-        &["purgeTopic -t T --before -7d", "purgeTopic -t T"],
+        &["topic purge T --before -7d", "topic purge T"],
     );
-    book.refused("purgeTopic -t T --before 7d");
+    book.refused("topic purge T --before 7d");
 }
 
 pub(super) fn accounts(book: &mut Book) {
@@ -250,7 +256,7 @@ pub(super) fn accounts(book: &mut Book) {
         Kept::Loose,
         &[
             made,
-            "aclCheck AdmUserAK Sub Topic:topicD",
+            "user check AdmUserAK Sub Topic:topicD",
             "clusterAclConfigVersion -c DefaultCluster",
             "clusterAclConfigVersion -b broker-a",
             "updateGlobalWhiteAddr -b broker-a -g 10.10.10.1",
@@ -282,14 +288,14 @@ pub(super) fn users(book: &mut Book) {
     book.take(
         Kept::Steady,
         &[
-            "updateAccountQuota -b broker-a -u billing -a +send.rate=500,+consume.rate=200",
-            "quotaStatus",
-            "quotaStatus -b broker-a",
+            "quota set user billing send.rate=500 consume.rate=200 -b broker-a",
+            "quota list",
+            "quota list -b broker-a",
         ],
     );
-    book.refused("updateAccountQuota -b broker-a -u billing -a +send.rat=500");
+    book.refused("quota set user billing send.rat=500 -b broker-a");
     book.refused("createAcl -b broker-a -s User:billing -r Orders -a Sub -d Allow");
-    book.refused("aclCheck billing Read Topic:Orders -b broker-a");
+    book.refused("user check billing Read Topic:Orders -b broker-a");
     book.take(
         Kept::Loose,
         &[
@@ -300,9 +306,9 @@ pub(super) fn users(book: &mut Book) {
             "updateAcl -b broker-a -s User:billing -r Topic:Orders -a All -d Deny -i 10.0.0.0/8",
             "getAcl -b broker-a -s User:billing",
             "listAcl -r Topic",
-            "aclCheck billing Sub Topic:Orders",
-            "aclCheck billing Sub Topic:Orders -b broker-a -i 10.0.0.7",
-            "aclCheck billing Pub Topic:Other -b broker-a",
+            "user check billing Sub Topic:Orders",
+            "user check billing Sub Topic:Orders -b broker-a -i 10.0.0.7",
+            "user check billing Pub Topic:Other -b broker-a",
             "copyUser -f broker-a -t broker-b -u billing",
             "copyAcl -f broker-a -t broker-b",
         ],

@@ -8,7 +8,7 @@ use std::path::Path;
 use minimq::Data;
 use minimq_client::{Client, Filter, Message, OrderedOutcome, StartFrom};
 
-use super::json_shapes::{Seen, Shapes};
+use super::json_shapes::{Seen, Shapes, command_name};
 use super::masks::Masks;
 use super::snapshot_scenes as scenes;
 use super::support::{Lab, Run, WAIT, bare, commit, exit, finish, runtime, tool};
@@ -29,13 +29,13 @@ const ELSEWHERE: &[&str] = &[
     "restore/0: .damaged[]",
     "aclList/",
     "cleanBrokerMetadata/",
-    "clusterDiagnose/0: .findings[].message",
+    "cluster health/0: .findings[].message",
     "console/",
     "dryRun/0: .effect",
     "dryRun/0: .resizes",
     "consumed/0: .remark",
-    "filterAttach/0: .trial",
-    "filterList/0: [].filters[].lastError",
+    "filter attach/0: .trial",
+    "filter list/0: [].filters[].lastError",
     "mismatch/",
     "note/",
     "consumerProgress/0: .received",
@@ -54,9 +54,9 @@ const ELSEWHERE: &[&str] = &[
     "queryMsgById/4: ",
     "storeDump/0: .bodyHex",
     "replica/",
-    "send/0: .created",
-    "send/0: .duplicates",
-    "send/0: .speed",
+    "topic produce/0: .created",
+    "topic produce/0: .duplicates",
+    "topic produce/0: .speed",
 ];
 
 /// How an output is masked before it is compared.
@@ -104,8 +104,8 @@ impl Book {
             Kept::Only(beginnings) => lines_of(&self.masks.steady(text), beginnings),
             Kept::OnlyLoose(beginnings) => lines_of(&self.masks.loose(text), beginnings),
         };
-        let command = line.split_whitespace().next().unwrap_or_default();
-        let page = self.pages.entry(command.to_owned()).or_default();
+        let command = command_name(&Vec::from_iter(line.split_whitespace()));
+        let page = self.pages.entry(command.replace(' ', "-")).or_default();
         if !page.is_empty() {
             page.push('\n');
         }
@@ -144,7 +144,7 @@ impl Book {
             "{words:?}: {run:?}"
         );
         let shapes = Shapes::documented();
-        shapes.check(words[0], &run.out, &mut self.seen);
+        shapes.check(&command_name(&words), &run.out, &mut self.seen);
     }
 
     /// Runs a command that must fail, and records its message and status.
@@ -177,17 +177,18 @@ impl Book {
             }
         }
         assert!(differing.is_empty(), "{}", differing.join("\n"));
-        // Every command has a snapshot, and there is none for an unknown command.
-        let commands: BTreeSet<String> = commands().into_iter().collect();
-        assert_eq!(
-            self.pages.keys().cloned().collect::<BTreeSet<_>>(),
-            commands
-        );
+        // Every flat command has a snapshot, and there is none for a command that did not run.
+        for command in commands() {
+            assert!(self.pages.contains_key(&command), "{command}");
+        }
         let files = std::fs::read_dir(&folder).unwrap().map(|entry| {
             let path = entry.unwrap().path();
             path.file_stem().unwrap().to_str().unwrap().to_owned()
         });
-        assert_eq!(files.collect::<BTreeSet<_>>(), commands);
+        assert_eq!(
+            files.collect::<BTreeSet<_>>(),
+            self.pages.into_keys().collect()
+        );
         // Every documented field was printed.
         let missing: Vec<String> = Shapes::documented()
             .all_fields()
@@ -337,14 +338,14 @@ fn messages(lab: &Lab, book: &mut Book) -> String {
             "consumeMessage -t Snap -c 1",
             "queryCq -t Snap -q 0 -i 0 -c 1 -b broker-a",
             "queryCq -t Snap -q 0 -i 0 -c 1 -b broker-a -g SnapCG",
-            "tail Snap --last 1 --max 1",
-            "consume Snap --max 1",
-            "findMessages Snap --text hell -s TagA",
-            "findMessages Snap --limit 1",
+            "topic tail Snap --last 1 --max 1",
+            "topic consume Snap --max 1",
+            "topic search Snap --text hell -s TagA",
+            "topic search Snap --limit 1",
         ],
     );
     for line in [
-        "findMessages Snap --resume here",
+        "topic search Snap --resume here",
         "queryMsgById -i xyz",
         "queryMsgByKey -t Snap -k no-such-key",
         "queryMsgByOffset -t Snap -b broker-a -i 0 -o 99",
@@ -364,19 +365,20 @@ fn messages(lab: &Lab, book: &mut Book) -> String {
     });
     book.take(Kept::Loose, &[&format!("queryMsgTraceById -i {traced}")]);
     book.refused("queryMsgTraceById -i no-such-id");
-    book.take(Kept::Loose, &["send SnapB later -k k1 -c A --after 2h"]);
-    WAIT.until("the timers", || {
-        lab.json("timerList -t SnapB")[1].is_object()
-    });
-    book.take(Kept::Loose, &["timerList -t SnapB --max 1"]);
-    book.text(Kept::Steady, "timerRecall -t SnapB -k k1");
-    lab.ok("send SnapB later -k k1 --after 2h");
-    book.json(&["timerRecall", "-t", "SnapB", "-k", "k1"]);
+    book.take(
+        Kept::Loose,
+        &["topic produce SnapB later -k k1 -c A --after 2h"],
+    );
+    WAIT.until("the timers", || lab.json("timer list SnapB")[1].is_object());
+    book.take(Kept::Loose, &["timer list SnapB --max 1"]);
+    book.text(Kept::Steady, "timer recall SnapB -k k1");
+    lab.ok("topic produce SnapB later -k k1 --after 2h");
+    book.json(&["timer", "recall", "SnapB", "-k", "k1"]);
     book.take(
         Kept::Loose,
         &[
-            "send Snap one two -b broker-b -i 1",
-            "send Snap one two --dry-run",
+            "topic produce Snap one two -b broker-b -i 1",
+            "topic produce Snap one two --dry-run",
             "sendMsgStatus -b broker-b -c 2",
             "checkMsgSendRT -t SnapB -a 2",
             "clusterRT -a 1 -i 0 --times 1",
@@ -406,8 +408,8 @@ fn brokers(lab: &Lab, book: &mut Book) {
     // The broker is master already.
     book.take(Kept::Loose, &[&format!("electMaster -b {}", lab.broker(0))]);
     book.refused("electMaster -b broker-a");
-    book.take(Kept::Steady, &["clusterWait --brokers 2"]);
-    book.refused("clusterWait --brokers 3 --seconds 0");
+    book.take(Kept::Steady, &["cluster wait --brokers 2"]);
+    book.refused("cluster wait --brokers 3 --seconds 0");
     // Without the rates, which a broker only has after ten seconds.
     let figures = ["brokerVersionDesc", "commitLogM", "msgPut", "runtime"];
     book.take(Kept::OnlyLoose(&figures), &["brokerStatus -b broker-a"]);
@@ -419,7 +421,7 @@ fn brokers(lab: &Lab, book: &mut Book) {
         &["getNamesrvConfig"],
     );
     let groups = ["#", "<broker-a>.....  TOOLS_CONSUMER"];
-    book.take(Kept::Only(&groups), &["groupList -b broker-a"]);
+    book.take(Kept::Only(&groups), &["group list -b broker-a"]);
     book.take(
         Kept::Steady,
         &[
@@ -517,8 +519,8 @@ fn groups(lab: &Lab, book: &mut Book, first: &str) {
 /// Neither the rewind nor the skip succeeds twice in a row, so they alternate: first with text output, then with JSON.
 fn remedies(lab: &Lab, book: &mut Book) {
     let queue = "-g SnapCG -t SnapR -b broker-a -i 0";
-    let rewind = format!("setQueueOffset {queue} --from 1 --to 0");
-    let skip = format!("skipMessage {queue} --offset 0 --dead-letter");
+    let rewind = format!("group move {queue} --from 1 --to 0");
+    let skip = format!("group skip {queue} --offset 0 --dead-letter");
     let json = |book: &mut Book, line: &str| book.json(&Vec::from_iter(line.split(' ')));
     for line in [&rewind, &skip] {
         book.text(Kept::Steady, line);
@@ -531,20 +533,20 @@ fn remedies(lab: &Lab, book: &mut Book) {
     super::failing_consumer::fill(lab, ("SnapR", "broker-a", 0), "A", &["second"]);
     json(
         book,
-        &format!("skipMessage {queue} --offset 1 --dead-letter"),
+        &format!("group skip {queue} --offset 1 --dead-letter"),
     );
     super::failing_consumer::dead_letters(lab, "SnapCG", 2);
     book.take(
         Kept::Steady,
         &[
-            "deadLetterList",
-            "deadLetterList -g SnapCG --max 1",
-            "deadLetterReplay -g SnapCG --all --dry-run",
-            "deadLetterDiscard -g SnapCG --all",
-            "deadLetterReplay -g SnapCG --all",
+            "dlq list",
+            "dlq list SnapCG --max 1",
+            "dlq replay SnapCG --all --dry-run",
+            "dlq discard SnapCG --all",
+            "dlq replay SnapCG --all",
         ],
     );
-    book.refused("deadLetterDiscard -g SnapCG");
+    book.refused("dlq discard SnapCG");
 }
 
 /// Commands that need a member, a producer, or members with different subscriptions.
@@ -665,7 +667,7 @@ fn members(lab: &Lab, book: &mut Book, first: &str) {
         Kept::OnlyLoose(&["#Group", "SnapCG"]),
         &["consumerProgress"],
     );
-    book.take(Kept::OnlyLoose(&["#"]), &["status", "statsAll"]);
+    book.take(Kept::OnlyLoose(&["#"]), &["cluster describe", "statsAll"]);
     let line = "resetOffsetByTime -g SnapCG -t Snap -s now";
     WAIT.until("an offset in every queue", || {
         (lab.line(line).status == 0).then_some(())

@@ -108,8 +108,8 @@ fn a_promotion_fences_the_first_site_and_brings_messages_offsets_timers_and_dele
     sites.catch_up();
     first.ok("topic delete Gone --yes");
     first.send("T", "b", "");
-    first.ok("consume T -g G --max 1 --idle 60");
-    first.ok("send T later --after 10d");
+    first.ok("topic consume T -g G --max 1 --idle 60");
+    first.ok("topic produce T later --after 10d");
 
     assert_eq!(texts(&sites.drill("drill"), "T"), ["a"]);
     first.send("T", "after-the-drill", "");
@@ -119,7 +119,7 @@ fn a_promotion_fences_the_first_site_and_brings_messages_offsets_timers_and_dele
         first.verb_json(&sites.standby("promote --yes"))["fenced"],
         true
     );
-    is_refused(first.line("send T refused"), "this site is fenced");
+    is_refused(first.line("topic produce T refused"), "this site is fenced");
 
     let second = sites.start_second();
     assert_eq!(
@@ -128,7 +128,7 @@ fn a_promotion_fences_the_first_site_and_brings_messages_offsets_timers_and_dele
     );
     assert_eq!(second.json("consumerProgress -g G")["diffTotal"], 3);
     // The headings and one timer.
-    assert_eq!(second.ok("timerList -t T").lines().count(), 2);
+    assert_eq!(second.ok("timer list T").lines().count(), 2);
     second.topic("Gone", 1);
     second.send("Gone", "new", "");
     second.stored("Gone", 1);
@@ -146,15 +146,17 @@ fn a_fence_stops_sends_deliveries_and_timers_through_a_restart_until_it_is_undon
         .line("cluster fence --wait --catalog other --yes");
     is_refused(wrong_site, "nothing is changed");
     let due_ms = minimq_common::clock::Clock::system().now_ms() + 5_000;
-    sites.first.ok(&format!("send T timer --at {due_ms}"));
+    sites
+        .first
+        .ok(&format!("topic produce T timer --at {due_ms}"));
     sites.first.ok("cluster fence --yes");
     let sites = sites.restart_first();
     let first = &sites.first;
     WAIT.until("the timer is overdue", || {
-        is_refused(first.line("send T refused"), "this site is fenced");
+        is_refused(first.line("topic produce T refused"), "this site is fenced");
         minimq_common::clock::Clock::system().now_ms() > due_ms + 1_000
     });
-    for line in ["consume T", "consume T -g G", "tail T"] {
+    for line in ["topic consume T", "topic consume T -g G", "topic tail T"] {
         let run = first.line(line);
         assert!(
             !run.err.contains("try:"),
@@ -169,7 +171,7 @@ fn a_fence_stops_sends_deliveries_and_timers_through_a_restart_until_it_is_undon
             .contains("this site is fenced")
     );
     assert!(first.line("cluster health").out.contains("fence --undo"));
-    assert_eq!(first.ok("timerList -t T").lines().count(), 2);
+    assert_eq!(first.ok("timer list T").lines().count(), 2);
 
     first.ok("cluster fence --undo --yes");
     first.stored("T", 2);
@@ -222,7 +224,10 @@ fn a_gap_or_another_history_ends_the_standby_and_keeps_its_copy() {
         .first
         .verb_json(&sites.standby("promote --force --yes"));
     assert_eq!(forced["fenced"], true);
-    is_refused(sites.first.line("send T refused"), "this site is fenced");
+    is_refused(
+        sites.first.line("topic produce T refused"),
+        "this site is fenced",
+    );
 }
 
 #[test]
@@ -247,7 +252,10 @@ fn a_lost_site_needs_force_and_is_fenced_when_it_returns() {
         "{} --yes",
         advice[0].trim_start_matches("mqadmin ")
     ));
-    is_refused(sites.first.line("send T refused"), "this site is fenced");
+    is_refused(
+        sites.first.line("topic produce T refused"),
+        "this site is fenced",
+    );
     drop(sites.first);
     let store = sites.folder.path().join("first/broker-a");
     let resend = advice[1].trim_start_matches("mqadmin ");
@@ -258,7 +266,7 @@ fn a_lost_site_needs_force_and_is_fenced_when_it_returns() {
 
 /// The fields of a topic's messages that a copy keeps.
 fn exported(lab: &Lab, topic: &str) -> Vec<[Value; 7]> {
-    let out = lab.ok(&format!("consume {topic} --each json"));
+    let out = lab.ok(&format!("topic consume {topic} --each json"));
     let kept = |line: &str| {
         let message: Value = serde_json::from_str(line).unwrap();
         ["id", "born", "queueId", "tags", "keys", "body", "bodyHex"]
@@ -295,8 +303,8 @@ fn the_messages_that_only_a_lost_site_has_are_sent_again_unchanged() {
         begin("rolled back").await.rollback().await.unwrap();
         begin("undecided").await
     });
-    first.ok("send T later --after 10d");
-    first.ok("send T cancelled --after 10d -k cancelled");
+    first.ok("topic produce T later --after 10d");
+    first.ok("topic produce T cancelled --after 10d -k cancelled");
     WAIT.until("the recall", || {
         first.line("timer recall T --key cancelled --yes").status == 0
     });

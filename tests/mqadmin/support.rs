@@ -8,7 +8,7 @@ use minimq_testkit::turn;
 use minimq_testkit::wait::Within;
 use serde_json::Value;
 
-use super::json_shapes::{Seen, Shapes};
+use super::json_shapes::{Seen, Shapes, command_name};
 
 pub(crate) const WAIT: Within = Within::seconds(60);
 
@@ -152,7 +152,7 @@ impl Lab {
             .collect();
         let run = self.run(&words);
         assert_eq!((run.status, run.err.as_str()), (0, ""), "{line}: {run:?}");
-        Shapes::documented().check(words[0], &run.out, &mut Seen::new());
+        Shapes::documented().check(&command_name(&words), &run.out, &mut Seen::new());
         serde_json::from_str(&run.out).unwrap_or_else(|error| panic!("{line}: {error}: {run:?}"))
     }
 

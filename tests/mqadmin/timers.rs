@@ -1,4 +1,4 @@
-//! Timed messages: `send --after` and `--at`, `timerList` and `timerRecall`.
+//! Timed messages: `send --after` and `--at`, `timer list` and `timer recall`.
 
 use minimq_common::clock::Clock;
 use serde_json::{Value, json};
@@ -14,15 +14,15 @@ fn keys(list: &Value) -> Vec<&str> {
 fn messages_wait_at_two_brokers_and_are_recalled_by_key_or_handle() {
     let lab = Lab::shared();
     lab.topic("Timed", 1);
-    let sent = lab.json("send Timed x -k third --after 300d -b broker-a");
-    lab.ok("send Timed x -k first --after 90m -b broker-b");
+    let sent = lab.json("topic produce Timed x -k third --after 300d -b broker-a");
+    lab.ok("topic produce Timed x -k first --after 90m -b broker-b");
     let tomorrow = minimq_common::clock::Clock::system().now_ms() + 86_400_000;
     for broker in ["broker-a", "broker-b"] {
         lab.ok(&format!(
-            "send Timed x -k second --at {tomorrow} -b {broker}"
+            "topic produce Timed x -k second --at {tomorrow} -b {broker}"
         ));
     }
-    let listed = |options: &str| lab.json(&format!("timerList -t Timed {options}"));
+    let listed = |options: &str| lab.json(&format!("timer list Timed {options}"));
     WAIT.until("all four", || {
         keys(&listed("")) == ["first", "second", "second", "third"]
     });
@@ -32,14 +32,14 @@ fn messages_wait_at_two_brokers_and_are_recalled_by_key_or_handle() {
         listed("")[0]["offsetId"].as_str().unwrap()
     ));
     assert!(
-        lab.ok("timerList -t Timed --max 3")
+        lab.ok("timer list Timed --max 3")
             .contains("More messages wait")
     );
 
-    lab.ok("timerRecall -t Timed -k second --dry-run");
+    lab.ok("timer recall Timed -k second --dry-run");
     assert_eq!(keys(&listed("-k second")).len(), 2);
     assert_eq!(
-        lab.json("timerRecall -t Timed -k second")["recalled"]
+        lab.json("timer recall Timed -k second")["recalled"]
             .as_array()
             .unwrap()
             .len(),
@@ -47,29 +47,37 @@ fn messages_wait_at_two_brokers_and_are_recalled_by_key_or_handle() {
     );
     let handle = sent["recallHandles"][0].as_str().unwrap();
     assert_eq!(
-        lab.json(&format!("timerRecall --handle {handle}")),
+        lab.json(&format!("timer recall --handle {handle}")),
         json!({ "recalled": sent["ids"] })
     );
     assert_eq!(keys(&listed("")), ["first"]);
     for (line, status, named) in [
         (
-            "timerRecall -t Timed -k second",
+            "timer recall Timed -k second",
             exit::NOT_FOUND,
             "no message",
         ),
-        ("timerRecall -t Timed", exit::USAGE, "--handle"),
+        ("timer recall Timed", exit::USAGE, "--handle"),
         (
-            "timerRecall --handle nonsense",
+            "timer recall --handle nonsense",
             exit::USAGE,
             "no recall handle",
         ),
-        ("timerList -t NoSuchTimed", exit::NOT_FOUND, "NoSuchTimed"),
-        ("send Timed x --after 90", exit::USAGE, "90s"),
-        ("send Timed x --after=-5s", exit::USAGE, "90s"),
-        ("send Timed x --at yesterday", exit::USAGE, "in the past"),
-        ("send Timed x --after 5s --delay 1", exit::USAGE, "only one"),
+        ("timer list NoSuchTimed", exit::NOT_FOUND, "NoSuchTimed"),
+        ("topic produce Timed x --after 90", exit::USAGE, "90s"),
+        ("topic produce Timed x --after=-5s", exit::USAGE, "90s"),
         (
-            "send Timed x --after 400d",
+            "topic produce Timed x --at yesterday",
+            exit::USAGE,
+            "in the past",
+        ),
+        (
+            "topic produce Timed x --after 5s --delay 1",
+            exit::USAGE,
+            "only one",
+        ),
+        (
+            "topic produce Timed x --after 400d",
             exit::REFUSED,
             "timerMaxDelaySec",
         ),
@@ -83,26 +91,26 @@ fn messages_wait_at_two_brokers_and_are_recalled_by_key_or_handle() {
 fn a_copy_of_a_message_that_has_waited_does_not_wait_again() {
     let lab = Lab::shared();
     lab.topic("Waited", 1);
-    lab.ok("send Waited x --after 1ms -b broker-a");
+    lab.ok("topic produce Waited x --after 1ms -b broker-a");
     lab.stored("Waited", 1);
-    let exported = lab.ok("consume Waited --each json");
+    let exported = lab.ok("topic consume Waited --each json");
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, &exported).unwrap();
     // A wrong selection and a dry run leave the file as it is.
     assert_ne!(
         lab.line(&format!(
-            "consume Waited --sql price> -f {}",
+            "topic consume Waited --sql price> -f {}",
             file.path().display()
         ))
         .status,
         0
     );
     lab.ok(&format!(
-        "consume Waited --dry-run -f {}",
+        "topic consume Waited --dry-run -f {}",
         file.path().display()
     ));
     lab.ok(&format!(
-        "send Waited --each json -f {}",
+        "topic produce Waited --each json -f {}",
         file.path().display()
     ));
     let offset_id = &serde_json::from_str::<Value>(&exported).unwrap()["offsetId"];
@@ -112,7 +120,7 @@ fn a_copy_of_a_message_that_has_waited_does_not_wait_again() {
     ));
     lab.stored("Waited", 3);
     assert_eq!(
-        lab.ok("consume Waited --each json")
+        lab.ok("topic consume Waited --each json")
             .matches("TIMER_DELAY_MS")
             .count(),
         1
@@ -126,16 +134,16 @@ fn a_message_is_due_tomorrow_or_after_a_span() {
     lab.topic("DueAt", 1);
     let due = |key: &str, at: &str| {
         assert_eq!(
-            lab.json(&format!("send DueAt x -k {key} --at {at}"))["sent"],
+            lab.json(&format!("topic produce DueAt x -k {key} --at {at}"))["sent"],
             1
         );
         WAIT.until("the timer", || {
-            lab.json(&format!("timerList -t DueAt -k {key}"))[0]["due"].as_i64()
+            lab.json(&format!("timer list DueAt -k {key}"))[0]["due"].as_i64()
         })
     };
     let before = Clock::system().now_ms();
     let sent = due("span", "+2h") - 2 * HOUR;
     assert!((before..=Clock::system().now_ms()).contains(&sent));
     assert_eq!(due("day", "tomorrow 08:00") % (24 * HOUR), 8 * HOUR);
-    lab.ok("send DueAt x --at tomorrow");
+    lab.ok("topic produce DueAt x --at tomorrow");
 }

@@ -51,7 +51,7 @@ fn health_names_the_transactions_of_a_lost_producer_and_its_remedy_ends_them() {
     lab.ok("transaction rollback T -g payments");
     assert_eq!(open(""), 0);
     lab.stored("T", 1);
-    assert_eq!(lab.line("consume T --each body").out.trim(), "paid");
+    assert_eq!(lab.line("topic consume T --each body").out.trim(), "paid");
     WAIT.until("the end of the finding", || {
         !health().contains("producer group payments")
     });

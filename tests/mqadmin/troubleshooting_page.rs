@@ -55,7 +55,7 @@ fn the_commands_of_the_page_have_the_effect_that_it_describes() {
         "Paid",
         &["order-1", "order-2"],
     );
-    lab.ok("send Orders remind -k order-17 -c Reminder --after 2h");
+    lab.ok("topic produce Orders remind -k order-17 -c Reminder --after 2h");
     let service = Service::start(&lab, "billing", "Orders", Fault::FailsInOrder);
 
     let finding = blocks(&page, "text").concat().replace("7F000001…", &id);
@@ -76,7 +76,7 @@ fn the_commands_of_the_page_have_the_effect_that_it_describes() {
     fill(&lab, first, "Paid", &["bad-address"]);
     for offset in [4, 5] {
         let line = format!(
-            "skipMessage -g billing -t Orders -b broker-a -i 0 --offset {offset} --dead-letter"
+            "group skip billing -t Orders -b broker-a -i 0 --offset {offset} --dead-letter"
         );
         WAIT.until("another dead letter", || lab.line(&line).status == 0);
     }

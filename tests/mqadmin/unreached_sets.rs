@@ -21,18 +21,18 @@ const FOR_MASTERS: &[&str] = &[
     "exportMetrics -c DefaultCluster -f FOLDER",
     "importMetadata FOLDER/metadata.json -c DefaultCluster",
     "cloneGroupOffset -s G -d H -t T",
-    "groupList",
+    "group list",
     "heldPulls -c DefaultCluster",
-    "filterVersions",
-    "quotaStatus",
-    "timerList -t T",
-    "purgeTopic -t T --before beginning",
-    "archiveStatus",
-    "archiveVerify -t T",
-    "archiveRecover -t T",
+    "filter versions",
+    "quota list",
+    "timer list T",
+    "topic purge T --before beginning",
+    "archive describe",
+    "archive verify -t T",
+    "archive recover -t T",
     "consumerProgress",
     "statsAll",
-    "status",
+    "cluster describe",
     "top --times 1",
     "startMonitoring --times 1",
     "clusterRT -a 1 --times 1",
@@ -59,7 +59,7 @@ fn two_sets(replicas: usize) -> Lab {
     let lab = Lab {
         cluster: runtime().block_on(builder.start()).unwrap(),
     };
-    lab.ok(&format!("clusterWait --brokers {}", 2 * replicas));
+    lab.ok(&format!("cluster wait --brokers {}", 2 * replicas));
     lab.topic("T", 1);
     lab.topic("%RETRY%G", 1);
     lab.ok("updateSubGroup -c DefaultCluster -g G");
@@ -144,17 +144,17 @@ fn a_set_that_has_left_is_named_until_it_is_back_or_forgotten() {
     assert_all_name_the_second_set(
         &lab,
         &[
-            "consume T",
+            "topic consume T",
             "consumeMessage -t T",
             "topicList --sort size",
             "queryMsgByKey -t T -k other",
             "getConsumerConfig -g Other",
             "printMsg -t T",
-            "findMessages T",
+            "topic search T",
             "topicStatus -t T",
             "consumerProgress -g G",
-            "deadLetterList",
-            "deadLetterReplay -g G --all",
+            "dlq list",
+            "dlq replay G --all",
             "dlq show G",
             "topic search T -k key",
             "topic search -k key",
@@ -162,13 +162,13 @@ fn a_set_that_has_left_is_named_until_it_is_back_or_forgotten() {
             "quota set topic T send.rate=5",
         ],
     );
-    let run = lab.line("clusterDiagnose --check");
+    let run = lab.line("cluster health --check");
     assert!(
         run.status == exit::INCOMPLETE && run.out.contains("no broker of broker-b"),
         "{run:?}"
     );
 
-    let is_complete = || lab.line("groupList").status == 0;
+    let is_complete = || lab.line("group list").status == 0;
     runtime()
         .block_on(lab.cluster.start_role(Role::Broker(1)))
         .unwrap();

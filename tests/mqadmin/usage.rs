@@ -88,7 +88,7 @@ fn commands_have_the_names_that_people_try_first() {
     lab.ok("create topic Typed -c DefaultCluster");
     assert!(lab.ok("topics").lines().any(|topic| topic == "Typed"));
     // Rates, and other tests in this cluster, can change the rows between two calls.
-    for (typed, meant) in [("lag", "consumerProgress"), ("groups", "groupList")] {
+    for (typed, meant) in [("lag", "consumerProgress"), ("groups", "group list")] {
         minimq_testkit::wait::until("equal tables", || lab.ok(typed) == lab.ok(meant));
     }
     assert_eq!(bare("help create topic").out, bare("help topic create").out);

@@ -56,7 +56,7 @@ fn a_member_that_was_away_leads_with_the_users_of_its_set() {
     });
     let users = ok(&format!("listUser -b {slave}"));
     assert!(users.contains("app") && !users.contains("gone"), "{users}");
-    assert!(!run("clusterDiagnose").out.contains("users.json"));
+    assert!(!run("cluster health").out.contains("users.json"));
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn an_election_warns_about_users_that_the_new_master_lacks() {
     let election = run(&format!("electMaster -b {slave} --dry-run"));
     let lacks = format!("{slave} lacks 1 user that {} has (app)", lab.broker(0));
     assert!(election.err.contains(&lacks), "{election:?}");
-    assert!(run("clusterDiagnose").out.contains("accounts differ"));
+    assert!(run("cluster health").out.contains("accounts differ"));
 }
 
 fn config_folder(lab: &Lab, broker: &str) -> PathBuf {
@@ -138,7 +138,7 @@ fn slaves_get_every_change_and_pass_theirs_to_the_master() {
     let lab = with_users(1, 2);
     let ok = |line: &str| lab.ok(&format!("{line} {ROOT}"));
     let differs = || {
-        lab.line(&format!("clusterDiagnose {ROOT}"))
+        lab.line(&format!("cluster health {ROOT}"))
             .out
             .contains("accounts differ")
     };
@@ -169,7 +169,7 @@ fn slaves_get_every_change_and_pass_theirs_to_the_master() {
         assert!(said.contains("nothing is deleted"), "{said}");
     }
 
-    let check = format!("aclCheck app Pub Topic:Orders -b {slave}");
+    let check = format!("user check app Pub Topic:Orders -b {slave}");
     assert!(ok(&check).contains("Custom entry: Allow Pub on Topic:Ord*"));
     ok(&format!("deleteUser -b {slave} -u app"));
     assert!(!differs() && ok(&check).contains("denied"));

@@ -216,7 +216,7 @@ fn tags_and_last_select_the_same_messages_in_every_verb_and_bodies_come_first() 
     lab.stored("Lasting", 4);
     for (verb, expected) in [
         ("consume", ["two", "three"]),
-        ("tail --max 2", ["two", "three"]),
+        ("topic tail --max 2", ["two", "three"]),
         ("search", ["three", "two"]),
     ] {
         let (_, shown) = typed(&lab, &format!("topic {verb} Lasting --tags Paid --last 2"));
@@ -299,8 +299,8 @@ fn produce_names_a_new_topic_shows_progress_and_measures() {
         shown.contains(" of 3 messages sent") && !shown.contains("created"),
         "{shown}"
     );
-    assert_eq!(lab.json("send Odrers hello")["created"], true);
-    let measured = lab.json("send T --count 300 --size 10");
+    assert_eq!(lab.json("topic produce Odrers hello")["created"], true);
+    let measured = lab.json("topic produce T --count 300 --size 10");
     assert!(
         measured["speed"]["p99Ms"].as_f64() > Some(0.0),
         "{measured}"
@@ -391,7 +391,7 @@ fn consume_gets_replayed_dead_letters_and_leaves_those_of_other_topics() {
         lab.stored(topic, 1);
         lab.ok(&format!("group seek G -t {topic} --to start"));
         lab.ok(&format!(
-            "skipMessage -g G -t {topic} -b broker-a -i 0 --offset 0 --dead-letter"
+            "group skip G -t {topic} -b broker-a -i 0 --offset 0 --dead-letter"
         ));
     }
     dead_letters(&lab, "G", 2);

@@ -89,7 +89,7 @@ fn a_group_gets_the_matches_and_unreadable_bodies_follow_its_policy() {
         assert!(listed.contains(part), "{listed}");
     }
     assert_eq!(
-        lab.json("filterList")[0]["filters"][0]["className"],
+        lab.json("filter list")[0]["filters"][0]["className"],
         "(expression)"
     );
     assert_eq!(gets(&lab, "dead-letter", 2), [1, 5]);
@@ -113,7 +113,7 @@ fn a_group_gets_the_matches_and_unreadable_bodies_follow_its_policy() {
         lab.ok("filter attach -g drop -t T --where $.other")
             .contains("on an error: drop")
     );
-    assert_eq!(lab.json("filterVersions"), json!([]));
+    assert_eq!(lab.json("filter versions"), json!([]));
 }
 
 #[test]
@@ -132,12 +132,12 @@ fn the_end_of_the_largest_body_decides() {
 #[test]
 fn the_reading_commands_show_what_a_group_would_get() {
     let lab = lab_with(&orders());
-    for command in ["topic consume T", "tail T --last 6 --max 2"] {
+    for command in ["topic consume T", "topic tail T --last 6 --max 2"] {
         let run = lab.line(&format!("{command} --json --where {LARGE}"));
         assert_eq!((run.status, offsets(&run.out)), (0, vec![1, 5]), "{run:?}");
         assert!(run.err.contains("left out 2 messages"), "{run:?}");
     }
-    let found = lab.line(&format!("findMessages T --where {LARGE}"));
+    let found = lab.line(&format!("topic search T --where {LARGE}"));
     assert!(
         found.out.contains("2 found") && found.err.contains("not JSON"),
         "{found:?}"
@@ -156,7 +156,7 @@ fn the_reading_commands_show_what_a_group_would_get() {
     let long = r#"{"id":123456789012345678901234567890}"#;
     std::fs::write(&file, long).unwrap();
     let printed = lab.json(&format!(
-        "filterTest --where $.id>1 -f {} --bodies --print",
+        "filter test --where $.id>1 -f {} --bodies --print",
         file.path().display()
     ));
     assert_eq!(printed["keptMessages"], json!([{ "body": long }]));
@@ -333,7 +333,7 @@ fn the_trial_and_the_warning_follow_a_producer_that_changes_its_format() {
     ];
     let lab = lab_with(&bodies.concat());
     // The trial reads the newest 1,000 messages.
-    let trial = &lab.json("filterAttach -g G -t T --where $.total<100")["trial"];
+    let trial = &lab.json("filter attach -g G -t T --where $.total<100")["trial"];
     assert_eq!(
         [
             &trial["messages"],

@@ -64,10 +64,10 @@ pub(super) fn leader(servers: &[NameServer]) -> String {
     })
 }
 
-/// Whether `mqadmin clusterDiagnose` says that this name server knows no leader.
+/// Whether `mqadmin cluster health` says that this name server knows no leader.
 fn is_diagnosed(server: &NameServer) -> bool {
     let output = std::process::Command::new(env!("CARGO_BIN_EXE_mqadmin"))
-        .args(["clusterDiagnose", "-n", &server.addr.to_string()])
+        .args(["cluster", "health", "-n", &server.addr.to_string()])
         .output()
         .unwrap();
     let finding = format!("ERROR name server without leader: {}", server.addr);

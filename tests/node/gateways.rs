@@ -30,7 +30,7 @@ async fn one_gateway_shows_and_serves_all_three_nodes_also_after_a_failover() {
     ] {
         machines.ok(&through(line));
     }
-    let status = machines.ok(&through("status"));
+    let status = machines.ok(&through("cluster describe"));
     for machine in 0..3 {
         assert_says(
             &status,

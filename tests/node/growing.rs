@@ -56,7 +56,7 @@ fn a_laptop_s_folder_grows_to_three_nodes_with_its_messages_offsets_timers_and_f
         "book\n"
     );
     machines.assert_has("T", &["pen", "piano", "book"]);
-    assert_says(&machines.eventually("timerList -t Later"), &["tomorrow"]);
+    assert_says(&machines.eventually("timer list Later"), &["tomorrow"]);
 }
 
 #[test]

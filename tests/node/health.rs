@@ -52,7 +52,7 @@ fn each_lost_node_keeps_its_row_and_is_one_finding() {
     let summary = "2 of 3 nodes run. Sends work, but would not survive another loss.";
     machines.assert_health(summary, &[first]);
     let [account, ca] = ["cluster.admin.yml", "cluster.ca.pem"].map(|file| machines.path(file));
-    for command in ["cluster health --check", "status", "broker list"] {
+    for command in ["cluster health --check", "cluster describe", "broker list"] {
         let line = format!(
             "{command} --credentials {} --tls-ca {}",
             account.display(),

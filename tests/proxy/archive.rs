@@ -73,7 +73,7 @@ async fn sdks_and_tools_read_the_archive_and_metrics_do_not() {
         [0.0]
     );
     for line in [
-        "findMessages T",
+        "topic search T",
         "queryMsgByKey -t T -k key-19",
         "queryMsgById -t T -i some-id",
     ] {
@@ -84,10 +84,10 @@ async fn sdks_and_tools_read_the_archive_and_metrics_do_not() {
         );
     }
     std::fs::write(&last, bytes).unwrap();
-    WAIT.until("the segment", || lab.line("findMessages T").status == 0);
+    WAIT.until("the segment", || lab.line("topic search T").status == 0);
 
     assert_eq!(
-        lab.json("findMessages T --max 100")["messages"]
+        lab.json("topic search T --max 100")["messages"]
             .as_array()
             .unwrap()
             .len(),

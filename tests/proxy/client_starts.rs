@@ -70,5 +70,5 @@ async fn the_report_of_a_consumer_has_what_the_stock_tools_parse() {
             > 0
     );
     assert_eq!(properties["PROP_CONSUME_TYPE"], "CONSUME_PASSIVELY");
-    assert!(!lab.line("clusterDiagnose").out.contains("without owner"));
+    assert!(!lab.line("cluster health").out.contains("without owner"));
 }

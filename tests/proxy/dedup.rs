@@ -57,7 +57,10 @@ async fn a_repeat_reaches_the_set_of_the_first_copy_through_any_proxy_or_no_set_
         sdk.send(message).await;
     }
     lab.stored("T", 12);
-    assert_eq!(lab.line("consume T --each body").out.lines().count(), 12);
+    assert_eq!(
+        lab.line("topic consume T --each body").out.lines().count(),
+        12
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -214,7 +214,7 @@ async fn a_proxy_that_reaches_no_broker_says_so_until_it_reaches_one() {
     assert_eq!(readiness(&metrics, 503, OUTSIDE).await, 0.0);
     proxy.wait_for_output("the proxy reaches no broker");
     WAIT.until("the finding", || {
-        lab.line("clusterDiagnose")
+        lab.line("cluster health")
             .out
             .contains("the proxy reaches no broker")
     });
@@ -281,7 +281,7 @@ async fn a_proxy_that_reaches_only_some_masters_serves_and_says_so() {
         Proxy::start_embedded(&named(Keys::proxy()).config(), timings, &Host::default()).unwrap();
     let finding = format!("does not reach the master at {OUTSIDE}");
     let is_found = || {
-        finish(tool().args(["clusterDiagnose", "-n", name_server]))
+        finish(tool().args(["cluster", "health", "-n", name_server]))
             .out
             .contains(&finding)
     };

@@ -756,7 +756,7 @@ async fn each_request_needs_its_own_password_and_right() {
     );
     reader.settle("T/groups/G/ack", &got).await.ok();
 
-    lab.ok("updateAccountQuota -c DefaultCluster -u the-seller -a +send.bytes=1");
+    lab.ok("quota set user the-seller send.bytes=1 -c DefaultCluster");
     // This send passes, and leaves a debt of hours at one byte per second.
     seller.post("T/messages", "x".repeat(10_000)).await.ok();
     let limited = seller.post("T/messages", "x").await;

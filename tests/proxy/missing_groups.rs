@@ -115,7 +115,7 @@ async fn the_diagnosis_names_a_group_that_is_missing_or_differs() {
     lab.ok(&format!("updateTopic -b {} -t T", lab.broker(0)));
     sdk.send(message("T", "x")).await;
     sdk.receive(&receive_request("G", "T"), 1).await;
-    let diagnosis = || lab.line("clusterDiagnose").out;
+    let diagnosis = || lab.line("cluster health").out;
     assert!(!diagnosis().contains("group G at"));
     lab.ok(&format!("updateTopic -b {} -t T", lab.broker(1)));
     WAIT.until_async("the finding", async || {

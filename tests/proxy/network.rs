@@ -277,7 +277,9 @@ async fn after_sigterm_the_health_fails_while_new_connections_are_still_served()
     let mut watch = serving(&Sdk::connect(&proxy.address, "probe").await).await;
     proxy.signal(Signal::TERM);
     assert_eq!(next_status(&mut watch).await, Some(NOT_SERVING));
-    WAIT.until("its report", || lab.ok("status").contains("STOPPING"));
+    WAIT.until("its report", || {
+        lab.ok("cluster describe").contains("STOPPING")
+    });
     let late = Sdk::connect(&proxy.address, "late").await;
     late.send(message("T", "x")).await;
     late.receive(&receive_request("G", "T"), 1).await;
@@ -324,14 +326,14 @@ async fn the_tools_know_which_proxies_serve_are_full_or_have_died() {
     let lab = Lab { cluster };
     let wait_for_health = |proxy: &Program, health: Option<&str>| {
         WAIT.until(&format!("{health:?}"), || {
-            let status = lab.json("status");
+            let status = lab.json("cluster describe");
             let mut rows = status["proxies"].as_array().unwrap().iter();
             let row = rows.find(|row| row["addr"] == proxy.address);
             row.and_then(|row| row["health"].as_str()) == health
         });
     };
     let assert_finding = |words: &str| {
-        let run = lab.line("clusterDiagnose");
+        let run = lab.line("cluster health");
         assert!(run.out.contains(words), "{words}: {run:?}");
     };
     let mut killed = mqproxy(
@@ -356,6 +358,6 @@ async fn the_tools_know_which_proxies_serve_are_full_or_have_died() {
     lab.cluster.stop_role(Role::NameServer(0)).await.unwrap();
     lab.cluster.start_role(Role::NameServer(0)).await.unwrap();
     WAIT.until("a new report", || {
-        lab.line("status").out.contains(&killed.address)
+        lab.line("cluster describe").out.contains(&killed.address)
     });
 }

@@ -1,4 +1,4 @@
-//! Priorities from an SDK, the client crate and `mqadmin send`.
+//! Priorities from an SDK, the client crate and `mqadmin topic produce`.
 
 use minimq_client::{Client, StartFrom};
 use minimq_proxy::code::MESSAGE_PROPERTY_CONFLICT_WITH_TYPE;
@@ -39,7 +39,7 @@ async fn all_clients_send_priorities_and_get_the_highest_first() {
     sdk.send(of_sdk("T", 0)).await;
     assert_eq!(producer.send(of_crate(1)).await.unwrap().queue.queue_id, 1);
     sdk.send(of_sdk("T", 7)).await;
-    lab.ok("send T x --priority 2");
+    lab.ok("topic produce T x --priority 2");
     let (low, high) = tokio::join!(
         producer.send_batched(of_crate(0)),
         producer.send_batched(of_crate(3))
@@ -100,7 +100,7 @@ async fn a_priority_that_would_have_no_effect_is_refused() {
         assert!(error.to_string().contains("priorit"), "{error}");
     }
     for options in ["high", "1 --after 1h", "1 -b broker-a -i 2"] {
-        let error = lab.fails(&format!("send T x --priority {options}"), 1);
+        let error = lab.fails(&format!("topic produce T x --priority {options}"), 1);
         assert!(error.contains("--priority"), "{error}");
     }
 }

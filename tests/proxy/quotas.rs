@@ -10,8 +10,8 @@ async fn sends_get_too_many_requests_and_receives_get_fewer_messages() {
     let folder = tempfile::tempdir().unwrap();
     let (lab, [nobody, seller, reader]) = guarded(&folder).await;
     lab.topic("T", 1);
-    lab.ok("updateAccountQuota -c DefaultCluster -u the-seller -a +send.bytes=1");
-    lab.ok("updateAccountQuota -c DefaultCluster -u the-reader -a +consume.rate=5");
+    lab.ok("quota set user the-seller send.bytes=1 -c DefaultCluster");
+    lab.ok("quota set user the-reader consume.rate=5 -c DefaultCluster");
     // This send passes, and leaves a debt of hours at one byte per second.
     seller.send(message("T", "x".repeat(10_000))).await;
     let refused = seller.try_send(&[message("T", "x")]).await.status;

@@ -296,8 +296,8 @@ async fn tags_sql_and_deployed_filters_choose_the_messages() {
     }
     let module = lab.cluster.data().join("divisible.wat");
     std::fs::write(&module, DIVISIBLE).unwrap();
-    lab.ok(&format!("filterDeploy divisible {}", module.display()));
-    lab.ok("filterAttach divisible -g Deployed -t T --param by=3");
+    lab.ok(&format!("filter deploy divisible {}", module.display()));
+    lab.ok("filter attach divisible -g Deployed -t T --param by=3");
     for (request, bodies) in [
         (filtered("Tags", FILTER_TAG, "Aa || C"), ["Aa", "C"]),
         (
@@ -448,7 +448,7 @@ async fn tools_show_sdk_clients_with_language_and_version_while_they_live() {
         .out
         .contains("CONSUMED")
     });
-    assert!(!lab.line("clusterDiagnose").out.contains("group G"));
+    assert!(!lab.line("cluster health").out.contains("group G"));
 
     for client in [&sdk, &node] {
         is_ok(
@@ -491,7 +491,7 @@ async fn running_consumers_of_both_kinds_get_replayed_dead_letters() {
         let got = sdk.receive(&first, 1).await.remove(0);
         is_ok(&sdk.forward(group, &got).await);
         dead_letters(&lab, group, 1);
-        lab.ok(&format!("deadLetterReplay -g {group} --all"));
+        lab.ok(&format!("dlq replay {group} --all"));
         let has_lag =
             |lag: i64| lab.json(&format!("consumerProgress -g {group}"))["diffTotal"] == lag;
         WAIT.until("the lag", || has_lag(1));

@@ -662,7 +662,7 @@ async fn a_transaction_waits_for_a_producer_with_a_stream_and_the_diagnosis_name
         .set("transactionTimeOut", "200");
     let (lab, sdk) = start(builder.set("transactionCheckMax", "1000")).await;
     let is_named = || {
-        lab.line("clusterDiagnose")
+        lab.line("cluster health")
             .out
             .contains("producer group T at broker-a")
     };

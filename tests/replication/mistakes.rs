@@ -150,7 +150,7 @@ async fn a_new_master_whose_clock_is_ahead_lets_nothing_expire() {
     ahead.wait_for_output("expiry is suspended");
     admin_until(
         &at,
-        "clusterDiagnose --stuck 1",
+        "cluster health --stuck 1",
         &["10 days ahead of the name servers"],
     );
     admin_until(&at, "consumeMessage -t T -c 9999", &["order-1"]);
@@ -201,7 +201,7 @@ async fn a_promoted_master_whose_clock_is_ahead_follows_the_next_one() {
     let settings = format!("brokerRole=SLAVE brokerId=1 listenPort={port}");
     let mut ahead = spawn(&stores[1], &at, &settings, 1);
     send(&at, "order-1");
-    admin_until(&at, "clusterDiagnose", &["clocks apart", "NTP"]);
+    admin_until(&at, "cluster health", &["clocks apart", "NTP"]);
     elect(&mut ahead);
     send(&at, "order-2");
 

@@ -154,7 +154,7 @@ fn a_forwarded_send_needs_the_rights_and_the_quota_of_its_client() {
         .with_ext("clientSignature", "b2xk");
     assert!(is_denied(cluster.call(&cluster.master("a"), outdated)));
 
-    cluster.ok("updateAccountQuota -c DefaultCluster -u app -a +send.rate=1");
+    cluster.ok("quota set user app send.rate=1 -c DefaultCluster");
     std::thread::scope(|scope| {
         let sends = Vec::from_iter(
             (0..10).map(|_| scope.spawn(|| cluster.call_as(app, slave, send("T", "many")))),
@@ -334,7 +334,7 @@ fn tail_outlasts_a_set_that_is_down() {
     for member in ["a", "a1", "a2"] {
         cluster.kill(member);
     }
-    tail.wait_for_output("mqadmin tail:");
+    tail.wait_for_output("mqadmin topic tail:");
     for member in ["a", "a1", "a2"] {
         cluster.start(member);
     }

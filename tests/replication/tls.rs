@@ -213,8 +213,8 @@ async fn an_elected_cluster_works_with_tls_alone_and_survives_a_failover() {
     consume("filtered", Filter::wasm(module), &["12"]).await;
     std::fs::write(at("third.wat"), module).unwrap();
     for words in [
-        "filterDeploy third third.wat",
-        "filterAttach third -g attached -t T",
+        "filter deploy third third.wat",
+        "filter attach third -g attached -t T",
     ] {
         assert!(succeeds(mqadmin(&format!("{words} --tls-config tls.conf"))));
     }

@@ -74,6 +74,7 @@ impl Driver for Tool {
     fn consume(&mut self, task: &Arc<Task>) -> anyhow::Result<Report> {
         let words = [
             "topic",
+            "topic",
             "consume",
             &task.topic,
             "-g",

@@ -35,7 +35,7 @@ minimq_common::config! {
         /// What happens if the archive fails until the disk is full. `HOLD` refuses sends and loses nothing. `DROP`
         /// deletes the oldest log files, with the messages that the archive lacks.
         when_disk_full: WhenDiskFull = WhenDiskFull::Hold, "archiveWhenDiskFull", mutable;
-        /// Expired segments stay in the archive until a master has run for this long, ms. `mqadmin archiveRecover` can
+        /// Expired segments stay in the archive until a master has run for this long, ms. `mqadmin archive recover` can
         /// bring their messages back meanwhile. A purge does not wait.
         grace_ms: i64 = 86_400_000, "archiveGraceMillis", mutable, range(0..=31_536_000_000);
         /// Dead letters expire after at least this many hours, unless their topic has a `reserve.time`. With 0, they

@@ -29,7 +29,7 @@ const FAST_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_MISSED_HEARTBEATS: u64 = 6;
 /// With `quickFailover`, a master is replaced only after this much silence, however short the heartbeat interval is.
 const MIN_SILENCE_MS: u64 = 1_500;
-/// A larger clock skew against a name server is logged. `mqadmin clusterDiagnose` has the same limit.
+/// A larger clock skew against a name server is logged. `mqadmin cluster health` has the same limit.
 const MAX_CLOCK_SKEW_MS: u64 = 5_000;
 
 struct HeartbeatOutcome {

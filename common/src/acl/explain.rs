@@ -1,4 +1,4 @@
-//! The server side of `mqadmin aclCheck`: reports whether an account may perform an action, and which rule decides
+//! The server side of `mqadmin user check`: reports whether an account may perform an action, and which rule decides
 //! that.
 
 use std::net::IpAddr;

@@ -35,7 +35,7 @@ MINIMQ_IMPORT(property) int32_t minimq_property(const char *name, int32_t name_l
 /* 0, and the number at `out`. */
 MINIMQ_IMPORT(property_i64) int32_t minimq_property_i64(const char *name, int32_t name_len, int64_t *out);
 MINIMQ_IMPORT(property_f64) int32_t minimq_property_f64(const char *name, int32_t name_len, double *out);
-/* The same for the parameters of a deployed filter (mqadmin filterAttach --param). */
+/* The same for the parameters of a deployed filter (mqadmin filter attach --param). */
 MINIMQ_IMPORT(parameter) int32_t minimq_parameter(const char *name, int32_t name_len, char *out, int32_t capacity);
 MINIMQ_IMPORT(parameter_i64) int32_t minimq_parameter_i64(const char *name, int32_t name_len, int64_t *out);
 MINIMQ_IMPORT(parameter_f64) int32_t minimq_parameter_f64(const char *name, int32_t name_len, double *out);

@@ -274,7 +274,7 @@ impl Message {
         self.property_text(name).map(|text| self.texts.give(text))
     }
 
-    /// A parameter of the deployed filter, as `mqadmin filterAttach --param NAME=VALUE` has set it.
+    /// A parameter of the deployed filter, as `mqadmin filter attach --param NAME=VALUE` has set it.
     pub fn parameter(&self, name: &str) -> Option<Text<'_>> {
         self.parameter_text(name).map(|text| self.texts.give(text))
     }

@@ -5,9 +5,8 @@ use minimq_common::similar::most_similar;
 
 use crate::commands::minimq::completion::{CompletionArgs, script};
 use crate::commands::minimq::{
-    archive_files, backup, broker_internals, cluster_wait, config_check, consume, dead_letters,
-    diagnosis, filter_deploy, filter_new, filter_servers, filter_test, find, import_metadata,
-    listing, queue_offset, quotas, retention, send, status, store_files, tail, timers,
+    backup, broker_internals, cluster_file, config_check, filter_deploy, filter_servers,
+    import_metadata, listing, status, store_files,
 };
 use crate::commands::nouns::{NOUNS, Noun, Verb};
 use crate::commands::rocketmq::{
@@ -27,124 +26,116 @@ const COMPLETION: CommandSpec = CommandSpec {
     run: &Run::offline(async |_, args: &CompletionArgs| Ok(script(args, parsers()))),
 };
 
-/// The flat commands by family, in the order of the help.
-pub(crate) fn families() -> Vec<(&'static str, Vec<&'static CommandSpec>)> {
-    let family =
-        |name, parts: &[&'static [CommandSpec]]| (name, parts.iter().copied().flatten().collect());
-    vec![
-        family(
-            "The whole cluster",
-            &[
-                status::COMMANDS,
-                diagnosis::COMMANDS,
-                cluster_wait::COMMANDS,
-                config_check::COMMANDS,
-                crate::commands::minimq::cluster_file::COMMANDS,
-                console::COMMANDS,
-            ],
-        ),
-        family("Topics", &[topics::COMMANDS, allocation::COMMANDS]),
-        family("Retention and the archive", &[retention::COMMANDS]),
-        family(
-            "Consumer and producer groups",
-            &[
-                groups::COMMANDS,
-                members::COMMANDS,
-                progress::COMMANDS,
-                offsets::COMMANDS,
-                consume_mode::COMMANDS,
-                queue_offset::COMMANDS,
-                dead_letters::COMMANDS,
-            ],
-        ),
-        family(
-            "Messages",
-            &[
-                find::COMMANDS,
-                message_queries::COMMANDS,
-                traces::COMMANDS,
-                print_messages::COMMANDS,
-                tail::COMMANDS,
-                send::COMMANDS,
-                consume::COMMANDS,
-                send_message::COMMANDS,
-                timers::COMMANDS,
-                consume_queues::COMMANDS,
-            ],
-        ),
-        family(
-            "Clusters and brokers",
-            &[
-                brokers::COMMANDS,
-                replication::COMMANDS,
-                election::COMMANDS,
-                cleanup::COMMANDS,
-                broker_internals::COMMANDS,
-                listing::COMMANDS,
-            ],
-        ),
-        family(
-            "Figures and probes",
-            &[
-                statistics::COMMANDS,
-                probes::COMMANDS,
-                monitoring::COMMANDS,
-                exports::COMMANDS,
-                import_metadata::COMMANDS,
-            ],
-        ),
-        family(
-            "Stores on disk",
-            &[
-                backup::COMMANDS,
-                store_files::COMMANDS,
-                archive_files::COMMANDS,
-            ],
-        ),
-        family(
-            "Filters",
-            &[
-                filter_new::COMMANDS,
-                filter_test::COMMANDS,
-                filter_deploy::COMMANDS,
-                filter_servers::COMMANDS,
-            ],
-        ),
-        family("Name servers", &[name_servers::COMMANDS]),
-        family(
-            "Access control",
-            &[
-                users::COMMANDS,
-                acl_policies::COMMANDS,
-                acl_accounts::COMMANDS,
-            ],
-        ),
-        family("Quotas", &[quotas::COMMANDS]),
-        family("The shell", &[&[COMPLETION]]),
-    ]
+/// RocketMQ's commands by family, in the order of the help.
+const STOCK_FAMILIES: &[(&str, &[&[CommandSpec]])] = &[
+    ("Topics", &[topics::COMMANDS, allocation::COMMANDS]),
+    (
+        "Consumer and producer groups",
+        &[
+            groups::COMMANDS,
+            members::COMMANDS,
+            progress::COMMANDS,
+            offsets::COMMANDS,
+            consume_mode::COMMANDS,
+        ],
+    ),
+    (
+        "Messages",
+        &[
+            message_queries::COMMANDS,
+            traces::COMMANDS,
+            print_messages::COMMANDS,
+            send_message::COMMANDS,
+            consume_queues::COMMANDS,
+        ],
+    ),
+    (
+        "Clusters and brokers",
+        &[
+            brokers::COMMANDS,
+            replication::COMMANDS,
+            election::COMMANDS,
+            cleanup::COMMANDS,
+        ],
+    ),
+    (
+        "Figures and probes",
+        &[
+            statistics::COMMANDS,
+            probes::COMMANDS,
+            monitoring::COMMANDS,
+            exports::COMMANDS,
+        ],
+    ),
+    ("Name servers", &[name_servers::COMMANDS]),
+    (
+        "Access control",
+        &[
+            users::COMMANDS,
+            acl_policies::COMMANDS,
+            acl_accounts::COMMANDS,
+        ],
+    ),
+];
+
+/// Our own commands that have no noun.
+const OWN_FAMILIES: &[(&str, &[&[CommandSpec]])] = &[
+    (
+        "The whole cluster",
+        &[
+            status::COMMANDS,
+            console::COMMANDS,
+            config_check::COMMANDS,
+            cluster_file::COMMANDS,
+            import_metadata::COMMANDS,
+        ],
+    ),
+    (
+        "Inside servers",
+        &[
+            broker_internals::COMMANDS,
+            listing::COMMANDS,
+            filter_deploy::COMMANDS,
+            filter_servers::COMMANDS,
+        ],
+    ),
+    ("Stores on disk", &[backup::COMMANDS, store_files::COMMANDS]),
+    ("The shell", &[&[COMPLETION]]),
+];
+
+/// The flat commands by family.
+pub(crate) fn families() -> impl Iterator<Item = (&'static str, Vec<&'static CommandSpec>)> {
+    let families = STOCK_FAMILIES.iter().chain(OWN_FAMILIES);
+    families.map(|(name, parts)| (*name, parts.iter().copied().flatten().collect()))
+}
+
+/// Whether RocketMQ's tool has a command of this name.
+pub(crate) fn is_stock(name: &str) -> bool {
+    let mut stock = STOCK_FAMILIES
+        .iter()
+        .flat_map(|(_, parts)| parts.iter().copied().flatten());
+    stock.any(|spec| spec.name == name)
 }
 
 pub(crate) fn all() -> impl Iterator<Item = &'static CommandSpec> {
-    families().into_iter().flat_map(|(_, specs)| specs)
+    families().flat_map(|(_, specs)| specs)
 }
 
 pub(crate) fn verbs(noun: &Noun) -> impl Iterator<Item = (&'static str, &'static CommandSpec)> {
     noun.verbs.iter().filter_map(|verb| match verb {
         Verb::Command(spec) => Some((verb.word(), spec)),
-        Verb::Alias(word, command) => Some((*word, find(command)?)),
+        Verb::Stock(word, command) => Some((*word, find(command)?)),
     })
 }
 
-/// Flat commands, each with the noun and verb that do the same job but take different options.
+/// Stock commands, each with the noun and verb that do the same job but take different options.
 const NOUN_VERB_EQUIVALENTS: &[(&str, &str)] = &[
     ("updateTopic", "topic alter"),
     ("updateTopicPerm", "topic alter"),
     ("deleteTopic", "topic delete"),
-    ("purgeTopic", "topic purge"),
     ("topicRoute", "topic describe"),
     ("topicStatus", "topic describe"),
     ("sendMessage", "topic produce"),
-    ("findMessages", "topic search"),
     ("queryMsgByKey", "topic search"),
     ("updateSubGroup", "group alter"),
     ("deleteSubGroup", "group delete"),
@@ -152,9 +143,6 @@ const NOUN_VERB_EQUIVALENTS: &[(&str, &str)] = &[
     ("consumerProgress", "group describe"),
     ("resetOffsetByTime", "group seek"),
     ("skipAccumulatedMessage", "group seek"),
-    ("deadLetterList", "dlq list"),
-    ("deadLetterReplay", "dlq replay"),
-    ("deadLetterDiscard", "dlq discard"),
     ("createUser", "user create"),
     ("updateUser", "user alter"),
     ("deleteUser", "user delete"),
@@ -163,20 +151,15 @@ const NOUN_VERB_EQUIVALENTS: &[(&str, &str)] = &[
     ("createAcl", "user grant"),
     ("updateAcl", "user grant"),
     ("deleteAcl", "user revoke"),
-    ("updateAccountQuota", "quota set"),
     ("getBrokerConfig", "broker describe"),
     ("updateBrokerConfig", "broker alter"),
-    ("skipMessage", "group skip"),
-    ("setQueueOffset", "group move"),
     ("setConsumeMode", "group mode"),
-    ("timerList", "timer list"),
     ("electMaster", "broker elect"),
-    ("archiveStatus", "archive describe"),
 ];
 
-/// The noun and the verb that do the job of a flat command.
+/// The noun and the verb that do the job of a stock command.
 pub(crate) fn verb_for(flat: &str) -> Option<String> {
-    // If several nouns have an alias of the flat command, the last noun wins.
+    // If several nouns have a verb for the command, the last noun wins.
     let alias = NOUNS.iter().rev().find_map(|noun| {
         let (verb, _) = verbs(noun).find(|(_, spec)| spec.name == flat && !noun.owns(spec))?;
         Some(format!("{} {verb}", noun.name))
@@ -194,34 +177,17 @@ fn parsers() -> impl Iterator<Item = Command> {
     nouns.chain(all().map(CommandSpec::to_clap))
 }
 
-/// Alternative command names: those of RocketMQ's `mqadmin`, and those that people are likely to try.
-const ALIASES: &[(&str, &str)] = &[
-    ("deleteAccessConfig", "deleteAclConfig"),
-    ("listTopics", "topicList"),
-    ("topics", "topicList"),
-    ("describeTopic", "topicStatus"),
-    ("deleteGroup", "deleteSubGroup"),
-    ("listGroups", "groupList"),
-    ("groups", "groupList"),
-    ("describeGroup", "consumerProgress"),
-    ("consumerLag", "consumerProgress"),
-    ("lag", "consumerProgress"),
-    ("listBrokers", "clusterList"),
-    ("brokers", "clusterList"),
-];
-
 pub(crate) fn find(name: &str) -> Option<&'static CommandSpec> {
-    let name = ALIASES
-        .iter()
-        .find(|(alias, _)| alias.eq_ignore_ascii_case(name))
-        .map_or(name, |(_, name)| name);
+    // RocketMQ's tool has had both names.
+    let name = match name.eq_ignore_ascii_case("deleteAccessConfig") {
+        true => "deleteAclConfig",
+        false => name,
+    };
     all().find(|spec| spec.name.eq_ignore_ascii_case(name))
 }
 
 pub(crate) fn similar_flat_command(name: &str) -> Option<&'static str> {
-    let aliases = ALIASES.iter().map(|(alias, _)| *alias);
     let known = || all().map(|spec| spec.name);
-    let close_match = most_similar(name, known().chain(aliases)).and_then(find);
     // Without a close match, suggest the shortest command that contains the typed name.
     let contains_name = |known: &&str| known.to_lowercase().contains(&name.to_lowercase());
     let shortest_containing = || {
@@ -229,24 +195,7 @@ pub(crate) fn similar_flat_command(name: &str) -> Option<&'static str> {
             .filter(contains_name)
             .min_by_key(|known| known.len())
     };
-    close_match
-        .map(|spec| spec.name)
-        .or_else(|| shortest_containing().filter(|_| name.len() > 2))
-}
-
-/// Splits a command line into its flat command and the remaining words. The name may be typed as two words in either
-/// order: `cluster list` and `list cluster` both find `clusterList`.
-pub(crate) fn split_command(words: &[String]) -> Option<(&'static CommandSpec, &[String])> {
-    let (first, rest) = words.split_first()?;
-    let two_word_match = rest.split_first().and_then(|(second, rest)| {
-        let spec =
-            find(&format!("{first}{second}")).or_else(|| find(&format!("{second}{first}")))?;
-        Some((spec, rest))
-    });
-    // A one-word match wins, except for `export`: `export metadata` means `exportMetadata`.
-    let one_word_match =
-        find(first).filter(|spec| spec.name != "export" || two_word_match.is_none());
-    one_word_match.map(|spec| (spec, rest)).or(two_word_match)
+    most_similar(name, known()).or_else(|| shortest_containing().filter(|_| name.len() > 2))
 }
 
 #[cfg(test)]

@@ -1,18 +1,12 @@
-//! Resolves a command line to a command. A flat name may be typed as two words, and then looks like a noun and a verb.
-//! The rest of the line decides which is meant: `topic status Orders` is the verb, while `topic status -t Orders` is
-//! the flat `topicStatus`.
+//! Resolves a command line to a command: a flat one, or a noun with a verb.
 
 use std::io::IsTerminal;
 
 use clap::Command;
-use clap::error::ErrorKind;
 
-use super::command_list::{split_command, verbs};
+use super::command_list::{find, is_stock, verbs};
 use crate::commands::nouns::Noun;
-use crate::failure::Failure;
 use crate::syntax::command::{CommandSpec, Mode, is_command_specific};
-use crate::syntax::parse::parse;
-use crate::syntax::rocketmq_spellings::normalise;
 
 /// Groups of words that select the same verb, including the words that other tools use.
 pub(crate) const SYNONYMS: &[&[&str]] = &[
@@ -51,9 +45,9 @@ impl Invocation<'_> {
     /// The parser's help normally hides the options that all commands share.
     pub(crate) fn parser(&self) -> Command {
         let parser = self.spec.to_clap_as(&self.name);
-        // The shared options stay visible in two cases. Scripts written for RocketMQ expect them in the help of flat
+        // The shared options stay visible in two cases. Scripts written for RocketMQ expect them in the help of stock
         // commands, and `context add` (`SavesCredentials`) exists to save them.
-        let is_for_script = !self.name.contains(' ') && !std::io::stdout().is_terminal();
+        let is_for_script = self.is_stock() && !std::io::stdout().is_terminal();
         if is_for_script || self.spec.run.mode() == Mode::SavesCredentials {
             return parser;
         }
@@ -71,18 +65,16 @@ impl Invocation<'_> {
             ))
     }
 
-    /// Whether `first_word` is the command's RocketMQ name, such as `topicList`.
-    pub(crate) fn is_rocketmq_style(&self, first_word: &str) -> bool {
-        let name = self.spec.name;
-        name.eq_ignore_ascii_case(first_word)
-            // RocketMQ's names are in camel case, except for `producer`.
-            && (name.contains(char::is_uppercase) || name == "producer")
+    /// Whether the command was typed by its name in RocketMQ's tool, such as `topicList`.
+    pub(crate) fn is_stock(&self) -> bool {
+        is_stock(&self.name)
     }
 
-    fn check_syntax(&self) -> Result<(), Failure> {
+    #[cfg(test)]
+    fn check_syntax(&self) -> Result<(), crate::failure::Failure> {
         let parser = self.parser();
-        let line = normalise(&parser, self.words);
-        parse(parser, &line).map(drop)
+        let line = crate::syntax::rocketmq_spellings::normalise(&parser, self.words);
+        crate::syntax::parse::parse(parser, &line).map(drop)
     }
 }
 
@@ -94,59 +86,21 @@ pub(crate) fn verb_of(noun: &Noun, word: &str) -> Option<(&'static str, &'static
     verbs(noun).find(|(verb, _)| *verb == word).or_else(synonym)
 }
 
-/// Finds the command that `line` begins with, reading it both as a flat command and as a noun with a verb in either
-/// order.
+/// Finds the command that `line` begins with. A noun and its verb may come in either order.
 pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
-    let flat = split_command(line).map(|(spec, words)| Invocation {
-        spec,
-        name: spec.name.to_owned(),
-        words,
-    });
-    let [first, second, words @ ..] = line else {
-        return flat;
-    };
-    let find = |noun: &str, verb: &str| {
+    let (first, words) = line.split_first()?;
+    if let Some(spec) = find(first) {
+        let name = spec.name.to_owned();
+        return Some(Invocation { spec, name, words });
+    }
+    let (second, words) = words.split_first()?;
+    let as_verb = |noun: &str, verb: &str| {
         let noun = Noun::named(noun)?;
         let (verb, spec) = verb_of(noun, verb)?;
         let name = format!("{} {verb}", noun.name);
         Some(Invocation { spec, name, words })
     };
-    let Some(verb) = find(first, second).or_else(|| find(second, first)) else {
-        // In `groups lst`, the second word is probably a mistyped verb, not an argument of the flat command `groups`.
-        // So after a noun, accept a flat command only if its name is made of both words.
-        let looks_like_verb = Noun::named(first).is_some() && !second.starts_with('-');
-        return flat.filter(|flat| {
-            let has_two_word_name = flat.words == words;
-            !looks_like_verb || has_two_word_name
-        });
-    };
-    // `topic update` means `topic alter`, which keeps the settings that `updateTopic` would reset.
-    let flat = flat.filter(|_| verb.name != "topic alter");
-    // The line is ambiguous only if, read as a flat command, it gives another command or other arguments.
-    let Some(flat) = flat.filter(|flat| flat.spec.name != verb.spec.name || flat.words != words)
-    else {
-        return Some(verb);
-    };
-    // The flat command wins if it accepts the line, so that old scripts still work.
-    if flat.check_syntax().is_ok() {
-        return Some(flat);
-    }
-    // The verb wins if it accepts the line. If neither does, the choice only decides whose error the user sees. A
-    // positional argument, as in `topic create Orders`, suggests that the verb was meant. So does the verb's exact
-    // spelling, unless the verb lacks an option that was typed.
-    let is_exact = verb
-        .spec
-        .name
-        .eq_ignore_ascii_case(&format!("{first} {second}"));
-    let begins_with_positional = words.first().is_some_and(|word| !word.starts_with('-'));
-    let prefers_verb = match verb.check_syntax() {
-        Ok(()) => true,
-        Err(Failure::Syntax(error)) if error.kind() == ErrorKind::UnknownArgument => {
-            begins_with_positional
-        }
-        Err(_) => begins_with_positional || is_exact,
-    };
-    Some(if prefers_verb { verb } else { flat })
+    as_verb(first, second).or_else(|| as_verb(second, first))
 }
 
 #[cfg(test)]
@@ -190,34 +144,24 @@ mod tests {
     }
 
     #[test]
-    fn guesses_are_understood_and_flat_commands_keep_their_lines() {
+    fn the_words_of_other_tools_are_understood() {
         for (typed, meant) in [
-            ("topic create -t T", "topic create"),
-            ("topic update -t T", "topic alter"),
-            ("group create -g G", "group create"),
-            ("topic describe -t T", "topicStatus"),
-            ("topic status --help", "topicStatus"),
-            ("group describe", "consumerProgress"),
-            ("group delete -g G -c C", "deleteSubGroup"),
-            ("user create -u U -p P", "createUser"),
-            ("send topic hello", "send"),
-            ("filter list", "filterList"),
-            ("topic create --help", "topic create"),
-            ("topic create -n a:1 T", "topic create"),
-            ("topic create T --queus 1", "topic create"),
+            ("topic create T", "topic create"),
+            ("topic update T", "topic alter"),
+            ("topic status --help", "topic describe"),
+            ("send topic hello", "topic produce"),
             ("describe topic T", "topic describe"),
             ("stream info T", "topic describe"),
             ("topics ls", "topicList"),
-            ("topic pub T hello", "send"),
+            ("topic pub T hello", "topic produce"),
             ("consumer rm G", "group delete"),
             ("user update U -s disable", "user alter"),
-            ("cluster info", "status"),
-            ("cluster health", "clusterDiagnose"),
+            ("cluster info", "cluster describe"),
             ("profile create local", "context add"),
             ("dead-letters redrive G --all", "dlq replay"),
             ("topic find T -k 1", "topic search"),
             ("broker failover a", "broker elect"),
-            ("quota status", "quotaStatus"),
+            ("quota status", "quota list"),
         ] {
             assert_eq!(resolve(&words(typed)).unwrap().spec.name, meant, "{typed}");
         }

@@ -75,7 +75,7 @@ const RELATED: &[(Suggestion, &[&str])] = &[
     (Suggestion::Verb("pause"), &["stop", "disable"]),
     (Suggestion::Verb("resume"), &["start", "enable"]),
     (Suggestion::Verb("grant"), &["deny", "acl", "permit"]),
-    (Suggestion::Verb("health"), &["doctor"]),
+    (Suggestion::Verb("health"), &["doctor", "diagnose"]),
     (
         Suggestion::Command("topic search --id"),
         &["why", "explain"],
@@ -138,7 +138,7 @@ pub(crate) fn overview() -> String {
     format!(
         "usage: mqadmin NOUN VERB [NAME] [-n HOST:PORT | --context NAME] [--json]
 
-{nouns}  status, top, console   Watch the cluster, here or in a browser
+{nouns}  top, console           Watch the cluster, here or in a browser
   export, diff, apply    Keep its topics, groups and users in a YAML file
   backup, restore        Copy a broker's data, and bring it back
 
@@ -212,13 +212,11 @@ pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
             .and_then(|word| first_command_with_verb(word))
     };
     let first_as_inexact_verb = || NOUNS.iter().find_map(|noun| suggest_verb(noun, first_word));
-    // By their spelling, `createTopic` and `createGroup` would lead to commands that reset what exists.
-    let first_as_creation = || {
-        let noun = Noun::named(first_word.to_ascii_lowercase().strip_prefix("create")?)?;
-        suggest_verb(noun, "create")
-    };
-    let suggestion = first_command_with_verb(first_word)
-        .or_else(first_as_creation)
+    // Alone, `status` asks about the cluster, although it is a synonym of each noun's `describe`.
+    let suggestion = (first_word == "status")
+        .then(|| "cluster describe".to_owned())
+        .or_else(|| first_command_with_verb(first_word))
+        .or_else(|| verb_in_one_word(first_word))
         .or_else(first_as_misspelt_noun)
         .or_else(second_as_verb)
         .or_else(|| {
@@ -274,22 +272,31 @@ fn preferred_name(flat: &str) -> String {
 
 /// The command that is nearest to `word`, an unknown verb of `noun`, in meaning or in spelling.
 fn suggest_verb(noun: &Noun, word: &str) -> Option<String> {
-    let noun_verbs = || noun.verbs.iter().map(Verb::word);
-    let related = RELATED
-        .iter()
-        .filter(|(_, guesses)| guesses.contains(&word))
-        .find_map(|(suggestion, _)| match *suggestion {
-            Suggestion::Verb(verb) => noun_verbs()
-                .any(|candidate| candidate == verb)
-                .then(|| format!("{} {verb}", noun.name)),
-            Suggestion::Command(command) => Some(command.to_owned()),
-        });
     let synonyms = SYNONYMS.iter().copied().flatten().copied();
-    let known = noun_verbs().chain(synonyms.filter(|synonym| verb_of(noun, synonym).is_some()));
-    related.or_else(|| {
+    let known = noun
+        .verbs
+        .iter()
+        .map(Verb::word)
+        .chain(synonyms.filter(|synonym| verb_of(noun, synonym).is_some()));
+    related_verb(noun, word).or_else(|| {
         let (verb, _) = verb_of(noun, closest_spelling(word, known.collect())?)?;
         Some(format!("{} {verb}", noun.name))
     })
+}
+
+fn related_verb(noun: &Noun, word: &str) -> Option<String> {
+    RELATED
+        .iter()
+        .filter(|(_, guesses)| guesses.contains(&word))
+        .find_map(|(suggestion, _)| match *suggestion {
+            Suggestion::Verb(verb) => noun
+                .verbs
+                .iter()
+                .map(Verb::word)
+                .any(|candidate| candidate == verb)
+                .then(|| format!("{} {verb}", noun.name)),
+            Suggestion::Command(command) => Some(command.to_owned()),
+        })
 }
 
 fn closest_spelling(word: &str, known: Vec<&'static str>) -> Option<&'static str> {
@@ -315,6 +322,21 @@ fn count_nouns_with(verb: &str) -> usize {
 }
 
 fn first_command_with_verb(verb: &str) -> Option<String> {
-    let noun = NOUNS.iter().find(|noun| verb_of(noun, verb).is_some())?;
-    Some(format!("{} {verb}", noun.name))
+    NOUNS
+        .iter()
+        .find_map(|noun| Some(format!("{} {}", noun.name, verb_of(noun, verb)?.0)))
+}
+
+/// The noun and verb that a word such as `createTopic` or `deadLetterReplay` consists of.
+fn verb_in_one_word(typed: &str) -> Option<String> {
+    let typed = typed.to_ascii_lowercase();
+    NOUNS.iter().find_map(|noun| {
+        noun.names().find_map(|name| {
+            let verb = typed
+                .strip_prefix(name)
+                .or_else(|| typed.strip_suffix(name))?;
+            let exact = verb_of(noun, verb).map(|(verb, _)| format!("{} {verb}", noun.name));
+            exact.or_else(|| related_verb(noun, verb))
+        })
+    })
 }

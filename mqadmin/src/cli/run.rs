@@ -19,7 +19,7 @@ use crate::failure::Failure;
 use crate::options::common_args::CommonArgs;
 use crate::options::confirmation;
 use crate::output::dry_run;
-use crate::output::report::{OutputFormat, Report, print, warn};
+use crate::output::report::{Report, print, warn};
 use crate::syntax::command::{
     CommandSpec, Mode, Outcome, is_command_specific, name_of, takes_value,
 };
@@ -78,15 +78,7 @@ fn words_in_leading_options(words: &[&str]) -> usize {
 /// `leading` has the options that came before the command. Returns the exit status.
 fn run_command(line: &[String], leading: &[String]) -> u8 {
     match resolve(line) {
-        Some(call) => {
-            let is_rocketmq_style = line
-                .first()
-                .is_some_and(|word| call.is_rocketmq_style(word));
-            report_outcome(
-                &call.name,
-                confirm_and_run(&call, leading, is_rocketmq_style),
-            )
-        }
+        Some(call) => report_outcome(&call.name, confirm_and_run(&call, leading)),
         None => handle_missing_command(line),
     }
 }
@@ -121,26 +113,23 @@ fn help_for(words: &[String]) -> u8 {
     }
 }
 
-/// A command that was typed by its RocketMQ name keeps RocketMQ's wording, and gets no `precheck` before the
-/// confirmation.
-fn confirm_and_run(call: &Invocation<'_>, leading: &[String], is_rocketmq_style: bool) -> Outcome {
+/// A stock command keeps RocketMQ's wording, and gets no `precheck` before the confirmation.
+fn confirm_and_run(call: &Invocation<'_>, leading: &[String]) -> Outcome {
     let (spec, parser) = (call.spec, call.parser());
     let line = normalise(&parser, &[leading, call.words].concat());
     let matches = parse(parser, &line).map_err(|failure| help::with_tip(&call.name, failure))?;
     let common = common_args(spec, &matches)?;
     let format = common.output_format();
     let json_on_one_line = false;
-    // `mqadmin console` never uses plain mode, because its web pages must not depend on whether it was started from a
-    // terminal.
-    let is_for_person =
-        format == OutputFormat::Text && std::io::stdout().is_terminal() && spec.name != "console";
-    dialect::set_plain(is_for_person && !is_rocketmq_style);
+    if call.is_stock() {
+        dialect::use_stock_wording();
+    }
     let mut precheck_report = Report::default();
     if let Some(effect) = spec
         .confirmation
         .filter(|_| confirmation::should_ask(&common))
     {
-        if !is_rocketmq_style {
+        if !call.is_stock() {
             precheck_report = precheck(call, &line, &matches)?;
         }
         // A command that would delete something absent succeeds, with nothing to confirm or run.
@@ -243,8 +232,6 @@ fn execute(
     let outcome = runtime.block_on(async {
         let tls = TlsKeys::from_args(&common)?;
         let cx = Context::connect(common, &tls).await?;
-        let is_noun_verb = name.contains(' ');
-        cx.reach.expects_brokers.set(is_noun_verb);
         let mut matches = matches.clone();
         if matches!(call.spec.run.mode(), Mode::Online | Mode::Endless(_)) {
             let clusters = cx.discover().await;
@@ -343,20 +330,18 @@ fn confirm(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::command_list::split_command;
+    use crate::cli::command_list::find;
 
     fn normalised(words: &[&str]) -> Vec<String> {
         let words = Vec::from_iter(words.iter().map(|word| (*word).to_owned()));
-        split_command(&words).map_or(words.clone(), |(spec, rest)| {
-            normalise(&spec.to_clap(), rest)
+        resolve(&words).map_or(words.clone(), |call| {
+            normalise(&call.spec.to_clap(), call.words)
         })
     }
 
     #[test]
     fn values_that_look_like_options_stay_as_they_were_typed() {
         for line in [
-            "send T -- -file=a.csv -key",
-            "send T -p -key=17",
             "sendMessage -t T --body -topic",
             "topicRoute -lt -list",
             "updateSubGroup -g -ojson",
@@ -364,6 +349,15 @@ mod tests {
         ] {
             let words = Vec::from_iter(line.split(' '));
             assert_eq!(normalised(&words), words);
+        }
+        for words in [
+            ["T", "--", "-file=a.csv", "-key"].as_slice(),
+            &["T", "-p", "-key=17"],
+        ] {
+            assert_eq!(
+                normalised(&[&["topic", "produce"], words].concat())[1..],
+                *words
+            );
         }
     }
 
@@ -394,7 +388,7 @@ mod tests {
             for name in [short, long].into_iter().filter(|name| !name.is_empty()) {
                 let value_or_flag = if has_value == "True" { "1" } else { "--yes" };
                 let line = normalised(&[command, &format!("-{name}"), value_or_flag]);
-                let parser = split_command(&line).unwrap().0.to_clap();
+                let parser = find(&line[0]).unwrap().to_clap();
                 let name = line[1].trim_start_matches('-');
                 let option = parser.get_arguments().find(|arg| {
                     arg.get_short()
@@ -418,21 +412,6 @@ mod tests {
             ["topicRoute", "-tT", "--topic=T"]
         );
         assert_eq!(normalised(&["nonsense", "-topic"]), ["nonsense", "-topic"]);
-    }
-
-    #[test]
-    fn commands_are_found_by_the_names_that_people_type() {
-        for (typed, meant) in [
-            ("topic route -t T", "topicRoute"),
-            ("list topics -t T", "topicList"),
-            ("topics -t T", "topicList"),
-            ("groups -t T", "groupList"),
-            ("lag -t T", "consumerProgress"),
-            ("consumer lag -t T", "consumerProgress"),
-        ] {
-            let typed: Vec<&str> = typed.split(' ').collect();
-            assert_eq!(normalised(&typed), [meant, "-t", "T"], "{typed:?}");
-        }
     }
 
     #[test]

@@ -17,6 +17,7 @@ use super::credentials;
 use super::reachability::{Needs, Reach};
 use super::tls::TlsKeys;
 use super::topology::Topology;
+use crate::dialect;
 use crate::failure::Failure;
 use crate::options::common_args::CommonArgs;
 use crate::output::report::{OutputFormat, Report};
@@ -31,9 +32,6 @@ pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) form: OutputFormat,
     pub(crate) dry_run: bool,
-    /// Whether this client uses an account or a saved context. A command line that we suggest to the user then needs a
-    /// saved context, because `-n` supplies only addresses.
-    pub(crate) needs_context: bool,
     /// Whether requests are signed.
     pub(crate) has_account: bool,
     /// The topics that a dry run would have resized. `admin` records the other changes of a dry run.
@@ -84,7 +82,6 @@ impl Context {
             .tls(tls.client());
         let account = credentials::find(&common)?;
         let has_account = account.is_some();
-        let needs_context = has_account || common.saved.is_some();
         if let Some(account) = account {
             builder = builder.credentials(account);
         }
@@ -92,7 +89,6 @@ impl Context {
             builder = builder.request_timeout(timeout).connect_timeout(timeout);
         }
         Ok(Self {
-            needs_context,
             has_account,
             ..Self::new(builder.build().await?, common)
         })
@@ -128,7 +124,6 @@ impl Context {
         }
         let client = builder.build().await.map_err(|error| error.to_string())?;
         Ok(Self {
-            needs_context: has_account,
             has_account,
             ..Self::new(client, Rc::default())
         })
@@ -147,7 +142,6 @@ impl Context {
             client,
             form: common.output_format(),
             dry_run: common.dry_run,
-            needs_context: false,
             has_account: false,
             planned_resizes: Rc::default(),
             reach: Rc::default(),
@@ -160,7 +154,6 @@ impl Context {
     /// of a dry run.
     pub(crate) fn fresh(&self) -> Self {
         Self {
-            needs_context: self.needs_context,
             has_account: self.has_account,
             ..Self::new(self.client.clone(), self.common.clone())
         }
@@ -172,10 +165,16 @@ impl Context {
         self.admin.clone().timeout(timeout)
     }
 
-    /// Whether text output goes to a terminal. Only then may a command adapt its layout, since scripts parse the other
-    /// output.
-    pub(crate) fn is_on_terminal(&self) -> bool {
-        self.form == OutputFormat::Text && std::io::stdout().is_terminal()
+    /// Whether the output is text for people, whose layout and selection may differ from the JSON. The text of a stock
+    /// command is for scripts, unless it goes to a terminal.
+    pub(crate) fn writes_for_people(&self) -> bool {
+        self.form == OutputFormat::Text && (dialect::is_plain() || std::io::stdout().is_terminal())
+    }
+
+    /// Whether this client uses an account or a saved context. A command line that we suggest to the user then needs a
+    /// saved context, because `-n` supplies only addresses.
+    pub(crate) fn needs_context(&self) -> bool {
+        self.has_account || self.common.saved.is_some()
     }
 
     /// Prints a report immediately, for commands that keep running. In JSON each report is one line.

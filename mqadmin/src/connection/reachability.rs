@@ -1,11 +1,12 @@
 //! `Reach` collects a command's warnings and unreached sets. The code that selects brokers records them here and the
 //! command runner adds them to the result, so no command can forget to report them.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::body::{ClusterInfo, MASTER_ID};
 
+use crate::dialect;
 use crate::failure::Failure;
 
 /// Which member of a set a command needs.
@@ -22,9 +23,6 @@ pub(crate) struct Reach {
     unreached: RefCell<BTreeMap<String, String>>,
     retry_advice: RefCell<Option<String>>,
     warnings: RefCell<BTreeSet<String>>,
-    /// Whether a cluster without any broker counts as unreached. It does not for RocketMQ's commands, with which scripts
-    /// check a name server before they start its brokers.
-    pub(crate) expects_brokers: Cell<bool>,
 }
 
 impl Reach {
@@ -55,7 +53,8 @@ impl Reach {
         let retry_advice = self.retry_advice.borrow();
         let retry_advice = retry_advice.as_deref().unwrap_or("Repeat the command");
         // Name servers that have just started know no set, not even those that are down.
-        if self.expects_brokers.get() && info.cluster_addr_table.is_empty() {
+        // Stock commands succeed with an empty list, as in RocketMQ's tool.
+        if dialect::is_plain() && info.cluster_addr_table.is_empty() {
             let reason =
                 format!("no broker is registered. {retry_advice} when the brokers have started");
             self.record_unreached("the cluster", &reason);

@@ -73,7 +73,7 @@ impl Action {
         // Omit `-n` if the console uses an account or a saved context. The visitor's shell then needs a saved context
         // too, and `-n` would make `mqadmin` ignore it.
         let name_servers =
-            (!site.cx.needs_context).then(|| site.cx.client.name_servers().join(";"));
+            (!site.cx.needs_context()).then(|| site.cx.client.name_servers().join(";"));
         let line = self
             .command_line(fields, name_servers.as_deref())
             .iter()
@@ -91,7 +91,7 @@ impl Action {
                 button.main.danger[self.kind.is_destructive()] { (self.title.replace(" a ", " the ")) }
                 a.button href=(self.back_url(fields)) { "Cancel" }
             }
-            p.dim { "The same command in a shell" @if site.cx.needs_context { " whose context is this cluster" } ":" }
+            p.dim { "The same command in a shell" @if site.cx.needs_context() { " whose context is this cluster" } ":" }
             pre tabindex="0" { "mqadmin " (line) }
         })
     }

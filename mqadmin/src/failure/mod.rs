@@ -1,6 +1,6 @@
 //! The error type of `mqadmin` commands, with exit statuses and advice for the user.
 //!
-//! Outside plain mode, error texts keep the phrases and codes that scripts for RocketMQ's `mqadmin` look for.
+//! For stock commands, error texts keep the phrases and codes that scripts for RocketMQ's `mqadmin` look for.
 
 pub(crate) mod cause;
 pub(crate) mod wording;
@@ -172,7 +172,7 @@ impl Failure {
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::Client(error) => describe_client_error(error),
-            Self::UnknownCluster { cluster, known } if dialect::is_plain_mode() => {
+            Self::UnknownCluster { cluster, known } if dialect::is_plain() => {
                 format!("There is no cluster {cluster}. Known: {known}")
             }
             other => other.to_string(),
@@ -195,9 +195,9 @@ pub(crate) fn cannot(verb: &str, path: impl Display) -> impl FnOnce(std::io::Err
     move |error| Failure::io(format!("cannot {verb} {path}"), error)
 }
 
-/// Outside plain mode, the text ends with the response code, as in RocketMQ's `mqadmin`.
+/// For stock commands, the text ends with the response code, as in RocketMQ's `mqadmin`.
 fn describe_client_error(error: &Error) -> String {
-    if dialect::is_plain_mode() {
+    if dialect::is_plain() {
         return wording::without_next_attempt(&wording::plain(error));
     }
     let text = wording::without_next_attempt(&error.to_string());
@@ -309,7 +309,7 @@ fn advice(error: &Error) -> Option<&'static str> {
             }
             response::SYSTEM_BUSY => "try again: the broker is busy",
             response::SERVICE_NOT_AVAILABLE => {
-                "see `mqadmin status`: the broker's disk may be full or its store broken"
+                "see `mqadmin cluster describe`: the broker's disk may be full or its store broken"
             }
             _ if let Some(cause) = Cause::of(error) => return advice_for_cause(cause),
             response::NO_PERMISSION => {
@@ -332,8 +332,8 @@ fn advice_for_cause(cause: Cause) -> Option<&'static str> {
             "check the dates and the authority of the certificates: the server's, and those that --tls-ca or \
              --tls-config names"
         }
-        // In plain mode, the error text already contains the remedy.
-        Cause::AccessControlOff if dialect::is_plain_mode() => return None,
+        // In plain words, the error already contains the remedy.
+        Cause::AccessControlOff if dialect::is_plain() => return None,
         Cause::AccessControlOff => {
             "for users, run `minimq node` with --key (docs/operate/deploy.md); with separate roles, see \
              docs/operate/secure.md. The accounts of plain_acl.yml need aclEnable=true"

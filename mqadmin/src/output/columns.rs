@@ -121,10 +121,10 @@ mod tests {
     #[test]
     fn a_cell_colours_its_row() {
         let columns: &[Column<i64>] = &[
-            ("#Lag", "", |lag| {
+            ("Lag", "", |lag| {
                 plain_cell(*lag).colour_row_if(*lag > 0, Colour::Red)
             }),
-            ("#Group", "", |_| plain_cell("G")),
+            ("Group", "", |_| plain_cell("G")),
         ];
         let (_, rows) = headings_and_rows(&[0, 1], columns);
         assert_eq!((rows[0].colour, rows[1].colour), (None, Some(Colour::Red)));
@@ -133,15 +133,15 @@ mod tests {
     #[test]
     fn a_column_is_in_text_and_json_or_in_one_of_them() {
         let columns: &[Column<(i64, Option<&str>)>] = &[
-            ("#Offset", "offset", |row| plain_cell(row.0)),
-            ("#Size", "", |row| plain_cell(row.0 * 2)),
+            ("Offset", "offset", |row| plain_cell(row.0)),
+            ("Size", "", |row| plain_cell(row.0 * 2)),
             ("", "exact", |row| plain_cell(row.0)),
-            ("#Group", "group", |row| plain_cell(row.1)),
-            ("#Ready", "ready", |row| formatted_cell(row.0 > 1, "-")),
+            ("Group", "group", |row| plain_cell(row.1)),
+            ("Ready", "ready", |row| formatted_cell(row.0 > 1, "-")),
         ];
         let rows = [(1, Some("G")), (20, None)];
         let report = Report::default().columns(&rows, columns);
-        let text = "#Offset  #Size  #Group  #Ready\n1        2      G       -\n20       40             -\n";
+        let text = "Offset  Size  Group  Ready\n1       2     G      -\n20      40           -\n";
         assert_eq!(report.to_string_in(OutputFormat::Text, false), text);
         let objects = json!([
             { "offset": 1, "exact": 1, "group": "G", "ready": false },

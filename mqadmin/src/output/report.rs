@@ -11,9 +11,6 @@ use super::{table, terminal};
 use crate::dialect;
 use crate::failure::Failure;
 
-/// The width of a terminal that does not report one.
-const DEFAULT_WIDTH: usize = 100;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum OutputFormat {
     #[default]
@@ -27,8 +24,8 @@ enum Block {
     Table {
         headings: Vec<&'static str>,
         rows: Vec<Row>,
-        /// Columns that are dropped on a narrow screen, in this order. With `None`, the table is fitted to the screen
-        /// only in plain mode.
+        /// Columns that are dropped on a narrow screen, in this order. With `None`, a stock command prints the table
+        /// at its full width.
         optional_columns: Option<&'static [&'static str]>,
     },
 }
@@ -232,28 +229,19 @@ impl Report {
                     headings,
                     rows,
                     optional_columns,
-                } => match optional_columns.zip(terminal::width()) {
-                    _ if dialect::is_plain_mode() => {
-                        let (optional_columns, width) = (
-                            optional_columns.unwrap_or_default(),
-                            terminal::width().unwrap_or(DEFAULT_WIDTH),
-                        );
-                        table::append_translated(
-                            &mut out,
-                            headings,
-                            rows.clone(),
-                            optional_columns,
-                            width,
-                            coloured,
-                        );
+                } => {
+                    let (mut headings, mut rows) = (headings.clone(), rows.clone());
+                    let mut optional = optional_columns.unwrap_or_default().to_vec();
+                    let mut width = optional_columns.and_then(|_| terminal::width());
+                    if dialect::is_plain() {
+                        table::reword(&mut headings, &mut rows);
+                        optional.extend(dialect::OPTIONAL_COLUMNS);
+                        table::reword(&mut optional, &mut []);
+                        width = terminal::width();
                     }
-                    Some((optional_columns, width)) => {
-                        let (mut headings, mut rows) = (headings.clone(), rows.clone());
-                        table::fit(&mut headings, &mut rows, optional_columns, width);
-                        table::append(&mut out, &headings, &rows, coloured);
-                    }
-                    None => table::append(&mut out, headings, rows, coloured),
-                },
+                    let width = width.unwrap_or(usize::MAX);
+                    table::append(&mut out, headings, rows, &optional, width, coloured);
+                }
             }
         }
         out
@@ -301,8 +289,8 @@ mod tests {
         };
         let report = Report::new(json!({ "a": 1 }))
             .coloured_line(Colour::Green, "well")
-            .table(vec!["#Broker"], vec![row], None);
-        assert_eq!(report.to_text(false), "well\n#Broker\nbroker-a\n");
+            .table(vec!["Broker"], vec![row], None);
+        assert_eq!(report.to_text(false), "well\nBroker\nbroker-a\n");
         let coloured = report.to_text(true);
         assert!(coloured.contains("\x1b[32mwell\x1b[0m\n"), "{coloured:?}");
         assert!(

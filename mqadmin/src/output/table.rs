@@ -1,5 +1,4 @@
-//! Lays out tables for a terminal. `append` prints headings and cells as given, and `append_translated` prints them in
-//! plain mode.
+//! Lays out tables as text.
 
 use std::cmp::Reverse;
 
@@ -9,7 +8,6 @@ use crate::dialect;
 
 /// Blanks between two columns.
 const GAP: usize = 2;
-const MIN_COLUMN_WIDTH: usize = 12;
 
 /// A colour for a state. Only shown on a terminal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,38 +74,10 @@ fn drop_optional_columns(
     }
 }
 
-/// Fits a table into `width`: drops optional columns, then shortens the widest of the remaining ones.
-pub(crate) fn fit(headings: &mut Vec<&str>, rows: &mut [Row], optional: &[&str], width: usize) {
-    drop_optional_columns(headings, rows, optional, width);
-    let mut widths = widths(headings, rows);
-    while total_width(&widths) > width {
-        let columns = widths.iter_mut().zip(headings.iter());
-        let can_shrink = columns
-            .filter(|(column_width, name)| **column_width > MIN_COLUMN_WIDTH.max(name.width()));
-        let Some((widest, _)) = can_shrink.max_by_key(|(column_width, _)| **column_width) else {
-            break;
-        };
-        *widest -= 1;
-    }
-    for row in rows {
-        for (cell, column_width) in row.cells.iter_mut().zip(&widths) {
-            truncate(cell, *column_width);
-        }
-    }
-}
-
 fn truncate(cell: &mut String, max_width: usize) {
     if cell.width() > max_width {
         while cell.width() >= max_width && cell.pop().is_some() {}
         cell.push('…');
-    }
-}
-
-pub(crate) fn append(out: &mut String, headings: &[&str], rows: &[Row], coloured: bool) {
-    let widths = widths(headings, rows);
-    append_line(out, headings, &widths, coloured.then_some(Colour::Bold));
-    for row in rows {
-        append_line(out, &row.cells, &widths, row.colour.filter(|_| coloured));
     }
 }
 
@@ -132,27 +102,29 @@ fn append_line(
     out.push('\n');
 }
 
-/// Appends a table in plain mode, fitted to `width`. A truncated cell is repeated in full below its row.
-pub(crate) fn append_translated(
+/// Replaces the stock headings and codes of a table by plain words.
+pub(crate) fn reword(headings: &mut [&str], rows: &mut [Row]) {
+    for row in rows {
+        for (cell, heading) in row.cells.iter_mut().zip(&*headings) {
+            *cell = dialect::cell(heading, cell);
+        }
+    }
+    for heading in headings {
+        *heading = dialect::heading(heading);
+    }
+}
+
+/// Appends a table that is fitted to `width`, without as many of the `optional` columns as that takes. A truncated cell
+/// is repeated in full below its row.
+pub(crate) fn append(
     out: &mut String,
-    declared_headings: &[&str],
+    mut headings: Vec<&str>,
     mut rows: Vec<Row>,
     optional: &[&str],
     width: usize,
     coloured: bool,
 ) {
-    for row in &mut rows {
-        for (cell, heading) in row.cells.iter_mut().zip(declared_headings) {
-            *cell = dialect::cell(heading, cell);
-        }
-    }
-    let mut headings = Vec::from_iter(declared_headings.iter().copied().map(dialect::heading));
-    let optional = optional
-        .iter()
-        .chain(dialect::OPTIONAL_COLUMNS)
-        .filter(|name| declared_headings.contains(name));
-    let optional = Vec::from_iter(optional.copied().map(dialect::heading));
-    drop_optional_columns(&mut headings, &mut rows, &optional, width);
+    drop_optional_columns(&mut headings, &mut rows, optional, width);
     let widths = narrowed_widths(&headings, &rows, width);
     append_line(out, &headings, &widths, coloured.then_some(Colour::Bold));
     for mut row in rows {
@@ -214,25 +186,45 @@ mod tests {
     fn columns_are_as_wide_as_their_widest_cell() {
         let mut out = String::new();
         let rows = [row(&["订单", "0"]), row(&["orders-long", "1"])];
-        append(&mut out, &["#Topic", "#QID"], &rows, false);
+        append(
+            &mut out,
+            vec!["#Topic", "#QID"],
+            rows.into(),
+            &[],
+            usize::MAX,
+            false,
+        );
         assert_eq!(out, "#Topic       #QID\n订单         0\norders-long  1\n");
     }
 
     #[test]
-    fn a_table_fits_the_screen_without_its_least_columns_and_ends_of_names() {
-        let row = row(&["a-very-long-group", "V4_9_8", "17"]);
+    fn a_narrow_table_drops_optional_columns_and_repeats_what_it_cuts() {
         let fitted = |width| {
-            let mut headings = vec!["#Group", "#Version", "#Behind"];
-            let (mut rows, mut out) = ([row.clone()], String::new());
-            fit(&mut headings, &mut rows, &["#Version"], width);
-            append(&mut out, &headings, &rows, false);
+            let (mut out, rows) = (
+                String::new(),
+                vec![row(&["a-very-long-group", "4.9.8", "17"])],
+            );
+            append(
+                &mut out,
+                vec!["Group", "Version", "Lag"],
+                rows,
+                &["Version"],
+                width,
+                false,
+            );
             out
         };
-        let whole = "#Group             #Version  #Behind\na-very-long-group  V4_9_8    17\n";
-        assert_eq!(fitted(36), whole);
-        let narrow = "#Group             #Behind\na-very-long-group  17\n";
-        assert_eq!(fitted(35), narrow);
-        assert_eq!(fitted(23), "#Group          #Behind\na-very-long-g…  17\n");
-        assert_eq!(fitted(1), "#Group        #Behind\na-very-long…  17\n");
+        assert_eq!(
+            fitted(31),
+            "Group              Version  Lag\na-very-long-group  4.9.8    17\n"
+        );
+        assert_eq!(
+            fitted(30),
+            "Group              Lag\na-very-long-group  17\n"
+        );
+        assert_eq!(
+            fitted(20),
+            "Group            Lag\na-very-long-gr…  17\n  Group:\n  a-very-long-group\n"
+        );
     }
 }

@@ -164,7 +164,7 @@ fn a_set_retires_only_if_each_kind_of_message_is_finished_or_abandoned() {
 
     // A read-only broker (permission 4) replays dead letters too, as a draining one does below.
     cluster.ok("broker alter broker-a --set brokerPermission=4");
-    cluster.ok("deadLetterReplay -g billing --all");
+    cluster.ok("dlq replay billing --all");
     cluster.ok("broker alter broker-a --set brokerPermission=6");
 
     cluster.ok(&format!("broker drain broker-a {AT_ONCE}"));
@@ -198,7 +198,7 @@ fn a_set_retires_only_if_each_kind_of_message_is_finished_or_abandoned() {
         "dead-letters",
     );
 
-    cluster.ok("deadLetterReplay -g billing --all");
+    cluster.ok("dlq replay billing --all");
     // 8 is `TRANSACTION_COMMIT`.
     let commit = [
         ("producerGroup", "producers"),

@@ -122,7 +122,7 @@ fn an_ordered_topic_stays_paused_until_one_command_finishes_or_undoes_its_resize
     );
     cluster.fails_with("broker drain broker-b", exit::REFUSED, "another resize");
     cluster.fails_with("updateTopic -b broker-a -t Orders", exit::REFUSED, "resize");
-    assert!(cluster.run("clusterDiagnose").out.contains("paused"));
+    assert!(cluster.run("cluster health").out.contains("paused"));
 
     let mut second = Program::spawn(cluster.command(&format!("topic resize Orders {AT_ONCE}")));
     second.wait_for_output("lag: 2 of billing in Orders");
@@ -219,7 +219,7 @@ fn health_warns_of_each_topic_that_a_resize_has_just_paused() {
             .switching(&format!("topic resize {topic} --queues 3"))
             .kill();
     }
-    let found = cluster.run("clusterDiagnose").out;
+    let found = cluster.run("cluster health").out;
     assert!(
         found.contains("sends to First, Second are paused"),
         "{found}"

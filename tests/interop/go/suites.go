@@ -459,8 +459,8 @@ func sql(c *checks) {
 func deployed(c *checks) {
 	c.check("filter-deployed", func() {
 		topic, group := c.topic("GoDeployed", 4), c.name("GGoDeployed")
-		c.mqadmin("filterDeploy", "affordable", c.options["limit"])
-		c.mqadmin("filterAttach", "affordable", "-g", group, "-t", topic, "--param", "limit=29")
+		c.mqadmin("filter", "deploy", "affordable", c.options["limit"])
+		c.mqadmin("filter", "attach", "affordable", "-g", group, "-t", topic, "--param", "limit=29")
 		box, p := c.push(group, topic, "*"), c.newProducer()
 		for i := 99; i >= 0; i-- {
 			m := message(topic, "", fmt.Sprint("m", i))

@@ -237,8 +237,8 @@ def connections(c: Case) -> None:
 
 def deployed_filter(c: Case) -> None:
     producer = c.prepare()
-    c.cluster.admin("filterDeploy", c.name, str(REPOSITORY / "filtersrv/examples/limit.wat"))
-    attach = f"filterAttach {c.name} -g {c.name} -t {c.name} --param limit=20".split()
+    c.cluster.admin("filter", "deploy", c.name, str(REPOSITORY / "filtersrv/examples/limit.wat"))
+    attach = f"filter attach {c.name} -g {c.name} -t {c.name} --param limit=20".split()
     until("the filter is attached", lambda: c.cluster.admin(*attach), tolerate=True)
     for price in ("30", "20", "25", "10"):
         producer.send(price, properties={"price": price})

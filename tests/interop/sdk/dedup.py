@@ -105,7 +105,7 @@ class Proof:
 
     def count(self, topic: str, every: int) -> dict[str, int]:
         """Checks that no message is lost, and returns the number of doubles of each sender."""
-        command: list[str | Path] = [BIN / "mqadmin", "consume", topic, "--each", "body", "-n", self.cluster.namesrv]
+        command: list[str | Path] = [BIN / "mqadmin", "topic", "consume", topic, "--each", "body", "-n", self.cluster.namesrv]
         stored = Counter(subprocess.run(command, capture_output=True, text=True, check=True, timeout=LIMIT).stdout.splitlines())
         doubles = {}
         for sender in self.senders:

@@ -64,7 +64,7 @@ fn user_visible_text(path: &Path) -> String {
         .filter(|_| !path.iter().any(is_test));
     let mut visible = String::new();
     for line in code.unwrap_or_default().lines().map(str::trim) {
-        let skipped_prefixes = ["//", "name: \"", "example: \"", "Verb::Alias("];
+        let skipped_prefixes = ["//", "name: \"", "example: \"", "Verb::Stock("];
         if skipped_prefixes.iter().any(|start| line.starts_with(start))
             || EXEMPT_LINES.iter().any(|exempt| line.contains(exempt))
         {
@@ -121,17 +121,11 @@ fn is_known(advice: &str) -> bool {
 fn outdated_names(text: &str) -> Vec<String> {
     let is_in_word = |letter: char| letter.is_alphanumeric() || "-_/".contains(letter);
     let mut found = Vec::new();
-    // `status` has a noun-verb form too, but is meant to be used without a noun, like `top` and `console`.
-    for name in all().map(|spec| spec.name).filter(|name| *name != "status") {
-        // A lower-case name such as `send` is also an ordinary word, so it counts only after `mqadmin `.
-        let is_ordinary_word = name == name.to_lowercase();
+    for name in all().map(|spec| spec.name) {
         let is_advised = |(at, _): (usize, &str)| {
             let (before, after) = (&text[..at], &text[at + name.len()..]);
             let is_prefix_of_error = before.ends_with(TOOL) && after.starts_with(':');
-            !before.ends_with(is_in_word)
-                && !after.starts_with(is_in_word)
-                && !is_prefix_of_error
-                && (!is_ordinary_word || before.ends_with(TOOL))
+            !before.ends_with(is_in_word) && !after.starts_with(is_in_word) && !is_prefix_of_error
         };
         if text.match_indices(name).any(is_advised) {
             found.extend(verb_for(name).map(|verb| format!("{name}, which is now `{verb}`")));
@@ -197,7 +191,7 @@ fn wrong_advice_is_noticed() {
     );
     assert!(!is_known("topic grow T") && !is_known("topic alter T --size 1"));
     assert_eq!(
-        outdated_names("see clusterDiagnose, or `mqadmin send T`").len(),
+        outdated_names("see topicList, or `mqadmin sendMessage -t T`").len(),
         2
     );
     // `heldPulls` has no noun-verb form.

@@ -153,7 +153,7 @@ fn page() -> String {
         });
         _ = writeln!(page, "| {family} | {} |", Vec::from_iter(links).join(", "));
     }
-    for spec in families().into_iter().flat_map(|(_, specs)| specs) {
+    for spec in families().flat_map(|(_, specs)| specs) {
         if aliased_verb(spec).is_none() {
             page.push_str(&command_section(spec.name, spec));
         }

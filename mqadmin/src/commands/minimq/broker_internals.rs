@@ -8,10 +8,9 @@ use serde_json::{Value, json};
 use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::output::columns::{formatted_cell, plain_cell};
-use crate::syntax::command::{CommandSpec, Outcome, Run};
-
 use crate::output::report::Report;
 use crate::output::text;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
@@ -75,21 +74,21 @@ async fn list_damaged_records(cx: &Context, args: &MastersArgs) -> Outcome {
     let report = Report::default().columns(
         &records,
         &[
-            ("#Addr", "addr", |(addr, _)| plain_cell(*addr)),
-            ("#Offset", "from", |(_, record)| plain_cell(record.from)),
+            ("Address", "addr", |(addr, _)| plain_cell(*addr)),
+            ("Offset", "from", |(_, record)| plain_cell(record.from)),
             ("", "to", |(_, record)| plain_cell(record.to)),
-            ("#Bytes", "", |(_, record)| {
+            ("Bytes", "", |(_, record)| {
                 plain_cell(record.to - record.from)
             }),
-            ("#Queue", "queue", |(_, record)| match &record.queue {
+            ("Queue", "queue", |(_, record)| match &record.queue {
                 Some(q) => formatted_cell(queue_json(q), format!("{}-{}", q.topic, q.queue_id)),
                 None => formatted_cell(Value::Null, "unknown"),
             }),
-            ("#Queue Offset", "queueOffset", |(_, record)| {
+            ("Queue Offset", "queueOffset", |(_, record)| {
                 let offset = record.queue_offset;
                 formatted_cell((offset >= 0).then_some(offset), offset)
             }),
-            ("#Reason", "reason", |(_, record)| {
+            ("Reason", "reason", |(_, record)| {
                 plain_cell(&*record.reason)
             }),
         ],
@@ -113,12 +112,12 @@ async fn list_mixed_subscriptions(cx: &Context, args: &MastersArgs) -> Outcome {
     let report = Report::default().columns(
         &members,
         &[
-            ("#Addr", "addr", |(addr, _)| plain_cell(*addr)),
-            ("#Group", "group", |(_, (group, _))| plain_cell(&**group)),
-            ("#ClientId", "clientId", |(_, (_, member))| {
+            ("Address", "addr", |(addr, _)| plain_cell(*addr)),
+            ("Group", "group", |(_, (group, _))| plain_cell(&**group)),
+            ("ClientId", "clientId", |(_, (_, member))| {
                 plain_cell(&*member.client_id)
             }),
-            ("#Topics", "topics", |(_, (_, member))| {
+            ("Topics", "topics", |(_, (_, member))| {
                 formatted_cell(member.topics.clone(), member.topics.join(", "))
             }),
         ],
@@ -138,14 +137,14 @@ async fn list_long_polls(cx: &Context, args: &MastersArgs) -> Outcome {
     let report = Report::default().columns(
         &polls_by_queue,
         &[
-            ("#Addr", "addr", |(addr, _)| plain_cell(*addr)),
+            ("Address", "addr", |(addr, _)| plain_cell(*addr)),
             ("", "queue", |(_, polls)| {
                 plain_cell(queue_json(&polls.queue))
             }),
-            ("#Topic", "", |(_, polls)| plain_cell(&*polls.queue.topic)),
-            ("#QID", "", |(_, polls)| plain_cell(polls.queue.queue_id)),
-            ("#Count", "count", |(_, polls)| plain_cell(polls.count)),
-            ("#Longest(ms)", "longestMs", |(_, polls)| {
+            ("Topic", "", |(_, polls)| plain_cell(&*polls.queue.topic)),
+            ("Queue", "", |(_, polls)| plain_cell(polls.queue.queue_id)),
+            ("Count", "count", |(_, polls)| plain_cell(polls.count)),
+            ("Longest(ms)", "longestMs", |(_, polls)| {
                 plain_cell(polls.longest_ms)
             }),
         ],
@@ -165,15 +164,15 @@ async fn list_locks(cx: &Context, args: &MastersArgs) -> Outcome {
     let report = Report::default().columns(
         &locks,
         &[
-            ("#Addr", "addr", |(addr, _)| plain_cell(*addr)),
+            ("Address", "addr", |(addr, _)| plain_cell(*addr)),
             ("", "queue", |(_, lock)| plain_cell(queue_json(&lock.queue))),
-            ("#Topic", "", |(_, lock)| plain_cell(&*lock.queue.topic)),
-            ("#QID", "", |(_, lock)| plain_cell(lock.queue.queue_id)),
-            ("#Group", "group", |(_, lock)| plain_cell(&*lock.group)),
-            ("#ClientId", "clientId", |(_, lock)| {
+            ("Topic", "", |(_, lock)| plain_cell(&*lock.queue.topic)),
+            ("Queue", "", |(_, lock)| plain_cell(lock.queue.queue_id)),
+            ("Group", "group", |(_, lock)| plain_cell(&*lock.group)),
+            ("ClientId", "clientId", |(_, lock)| {
                 plain_cell(&*lock.client_id)
             }),
-            ("#Refreshed", "refreshed", |(_, lock)| {
+            ("Refreshed", "refreshed", |(_, lock)| {
                 let time = lock.refreshed_timestamp;
                 formatted_cell(time, text::time_or_na(time))
             }),

@@ -1,4 +1,4 @@
-//! `mqadmin clusterWait`: polls until enough brokers are registered, each set has a master, and none reports a problem.
+//! `mqadmin cluster wait`: polls until enough brokers are registered, each set has a master, and none reports a problem.
 
 use std::time::{Duration, Instant};
 
@@ -18,13 +18,13 @@ use crate::syntax::command::{CommandSpec, Outcome, Run};
 const DEFAULT_WAIT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
-    name: "clusterWait",
+pub(crate) const WAIT: CommandSpec = CommandSpec {
+    name: "cluster wait",
     about: "Wait until the brokers have started and are ready",
-    example: "clusterWait --brokers 2 --timeout 120",
+    example: "cluster wait --brokers 2 --timeout 120",
     confirmation: None,
     run: &Run::of(wait),
-}];
+};
 
 #[derive(Args)]
 struct ClusterWaitArgs {

@@ -1,4 +1,4 @@
-//! `mqadmin consume`: copies the messages of a topic to a file or to standard output. With `-g` it consumes as that
+//! `mqadmin topic consume`: copies the messages of a topic to a file or to standard output. With `-g` it consumes as that
 //! group and commits its offsets; otherwise it only reads the queues.
 
 use std::io::{IsTerminal, Write};
@@ -35,13 +35,13 @@ const COMMIT_RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long the final offset commit is retried, so that it can outlast a failover.
 const COMMIT_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
-    name: "consume",
+pub(crate) const CONSUME: CommandSpec = CommandSpec {
+    name: "topic consume",
     about: "Read messages of a topic to standard output or a file",
-    example: "consume Orders --each json --file orders.jsonl",
+    example: "topic consume Orders --each json --file orders.jsonl",
     confirmation: None,
     run: &Run::of(consume),
-}];
+};
 
 #[derive(Args)]
 struct ConsumeArgs {

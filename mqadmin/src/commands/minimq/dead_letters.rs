@@ -7,10 +7,9 @@ use minimq_journal::FirstStored;
 use minimq_protocol::name;
 use serde_json::json;
 
-use crate::commands::shared::formats::{body_text, describe, message_json};
+use crate::commands::shared::formats::{body_text, message_json};
 use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
-use crate::dialect;
 use crate::failure::Failure;
 use crate::operations::dead_letters::{self, DeadLetterAction, DeadLetterOutcome};
 use crate::options::values::within;
@@ -20,40 +19,12 @@ use crate::output::text;
 use crate::queries::dead_letters::{
     DeadLetters, Letter, MAX_LISTED_LETTERS, Selection, counts_by_group,
 };
-use crate::syntax::command::{CommandSpec, Outcome, Run};
+use crate::syntax::command::Outcome;
 
 /// The most characters of a letter's error that the list shows.
 const ERROR_WIDTH: usize = 120;
 const FULL_WIDTH: usize = usize::MAX;
 const DEFAULT_MAX: usize = 100;
-
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "deadLetterList",
-        about: "List unhandled dead letters, with their errors and delivery attempts",
-        example: "deadLetterList -g billing --begin -2h",
-        confirmation: None,
-        run: &Run::of(list),
-    },
-    CommandSpec {
-        name: "deadLetterReplay",
-        about: "Send dead letters to their group again",
-        example: "deadLetterReplay -g billing --all",
-        confirmation: Some("delivers dead letters to the group again"),
-        run: &Run::of(async |cx, args: &HandleArgs| {
-            replay_or_discard(cx, args, DeadLetterAction::Replay).await
-        }),
-    },
-    CommandSpec {
-        name: "deadLetterDiscard",
-        about: "Mark dead letters as handled without delivering them again",
-        example: "deadLetterDiscard -g billing -k order-17",
-        confirmation: Some("takes dead letters off the list without delivering them"),
-        run: &Run::of(async |cx, args: &HandleArgs| {
-            replay_or_discard(cx, args, DeadLetterAction::Discard).await
-        }),
-    },
-];
 
 #[derive(Args)]
 pub(crate) struct DeadLetterListArgs {
@@ -91,27 +62,25 @@ pub(crate) struct ShowArgs {
 }
 
 const COLUMNS: &[Column<Letter>] = &[
-    ("#Since", "stored", |letter| {
+    ("Since", "stored", |letter| {
         formatted_cell(letter.stored_ms, text::time_or_na(letter.stored_ms))
     }),
-    ("#Message ID", "id", |letter| {
+    ("Message ID", "id", |letter| {
         formatted_cell(&*letter.id, text::one_line(&letter.id, FULL_WIDTH))
     }),
-    ("#Topic", "topic", |letter| {
+    ("Topic", "topic", |letter| {
         formatted_cell(&*letter.topic, text::one_line(&letter.topic, FULL_WIDTH))
     }),
-    ("#Tags", "tags", |letter| {
+    ("Tags", "tags", |letter| {
         let tag = letter.tag.as_deref();
         formatted_cell(tag, text::one_line(tag.unwrap_or_default(), FULL_WIDTH))
     }),
-    ("#Keys", "keys", |letter| {
+    ("Keys", "keys", |letter| {
         let keys = text::one_line(&letter.keys.join(" "), FULL_WIDTH);
         formatted_cell(letter.keys.clone(), keys)
     }),
-    ("#Attempts", "attempts", |letter| {
-        plain_cell(letter.attempts)
-    }),
-    ("#Error", "error", |letter| {
+    ("Attempts", "attempts", |letter| plain_cell(letter.attempts)),
+    ("Error", "error", |letter| {
         let error = letter.error.as_deref();
         formatted_cell(error, text::one_line(error.unwrap_or("-"), ERROR_WIDTH))
     }),
@@ -131,8 +100,8 @@ pub(crate) async fn list(cx: &Context, args: &DeadLetterListArgs) -> Outcome {
         cx.record_all_unreached_sets(Needs::AnyMember).await?;
         let (counts, failures) = counts_by_group(cx).await?;
         let columns: &[Column<(String, i64)>] = &[
-            ("#Group", "group", |(group, _)| plain_cell(&**group)),
-            ("#Dead Letters", "count", |(_, count)| plain_cell(*count)),
+            ("Group", "group", |(group, _)| plain_cell(&**group)),
+            ("Dead Letters", "count", |(_, count)| plain_cell(*count)),
         ];
         return Ok(Report::default()
             .columns(&counts, columns)
@@ -195,12 +164,7 @@ pub(crate) async fn show(cx: &Context, args: &ShowArgs) -> Outcome {
             ("Error:", letter.error.unwrap_or_else(|| "-".to_owned())),
         ];
         let body = body_text(message.body()).into_owned();
-        report = if dialect::is_plain_mode() {
-            add_terminal_details(report, message, body, &facts)
-        } else {
-            let facts = facts.map(|(label, value)| format!("{label:<20} {value}"));
-            describe(report.lines(facts), message, body)
-        };
+        report = add_details(report, message, body, &facts);
         report = report.line("");
     }
     Ok(report
@@ -208,7 +172,7 @@ pub(crate) async fn show(cx: &Context, args: &ShowArgs) -> Outcome {
         .with_failures(unhandled.failures))
 }
 
-fn add_terminal_details(
+fn add_details(
     report: Report,
     message: &Delivery,
     body: String,

@@ -1,4 +1,4 @@
-//! `mqadmin clusterDiagnose`, also called `cluster health`: prints the nodes of a cluster and the findings of
+//! `mqadmin cluster health`, also called `cluster health`: prints the nodes of a cluster and the findings of
 //! `queries::diagnosis`.
 
 use clap::Args;
@@ -6,7 +6,6 @@ use serde_json::json;
 
 use crate::commands::shared::node_table;
 use crate::connection::context::Context;
-use crate::dialect;
 use crate::output::report::{Colour, Report};
 use crate::output::text;
 use crate::queries::diagnosis::{
@@ -14,13 +13,13 @@ use crate::queries::diagnosis::{
 };
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
-    name: "clusterDiagnose",
+pub(crate) const HEALTH: CommandSpec = CommandSpec {
+    name: "cluster health",
     about: "Find the problems of a cluster, each with its effect and remedy",
-    example: "clusterDiagnose",
+    example: "cluster health",
     confirmation: None,
     run: &Run::of(diagnose),
-}];
+};
 
 const MAX_PRINTED_PER_KIND: usize = 10;
 
@@ -69,11 +68,7 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
             json
         })
         .collect();
-    let report = if dialect::is_plain_mode() {
-        node_table::text_report(&state).line("")
-    } else {
-        Report::default()
-    };
+    let report = node_table::text_report(&state).line("");
     let report = report.with_json(json!({
         "brokers": broker_count,
         "findings": json,
@@ -103,16 +98,12 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
     }
     if findings.is_empty() {
         let checked = text::count(broker_count, state.noun());
-        let line = match dialect::is_plain_mode() {
-            true if !hidden.is_empty() => {
-                "No problem was found in what this account may see.".to_owned()
-            }
-            true if failures.is_empty() => format!("All is well: {checked} checked."),
-            true => "No problem was found, but the check is incomplete.".to_owned(),
-            false => format!(
-                "{} looked at, nothing found",
-                text::count(broker_count, "broker")
-            ),
+        let line = if !hidden.is_empty() {
+            "No problem was found in what this account may see.".to_owned()
+        } else if failures.is_empty() {
+            format!("All is well: {checked} checked.")
+        } else {
+            "No problem was found, but the check is incomplete.".to_owned()
         };
         report = report.coloured_line(Colour::Green, line);
     }

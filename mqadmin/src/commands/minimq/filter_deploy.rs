@@ -19,7 +19,6 @@ use super::compile_notice::CompileProgress;
 use super::wasm::{check_module, read_module};
 use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
-use crate::dialect;
 use crate::failure::Failure;
 use crate::operations::catalog::applied::{ChangedEntries, wait_until_applied};
 use crate::options::values::WrongValue;
@@ -34,50 +33,53 @@ use crate::queries::where_filter::WhereFilter;
 use crate::queries::where_trial::Trial;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "filterDeploy",
-        about: "Check a filter module, and store it as the named filter's next version",
-        example: "filterDeploy affordable affordable.wasm",
-        confirmation: None,
-        run: &Run::of(deploy),
-    },
-    CommandSpec {
-        name: "filterAttach",
-        about: "Let a group get only the messages that a filter or an expression keeps",
-        example: "filterAttach affordable -g bargain-hunters -t Orders --param limit=100 --on-error dead-letter",
-        confirmation: None,
-        run: &Run::of(attach),
-    },
-    CommandSpec {
-        name: "filterDetach",
-        about: "Let a group get all messages of a topic again",
-        example: "filterDetach -g bargain-hunters -t Orders",
-        confirmation: Some("lets the group get all messages of the topic"),
-        run: &Run::of(detach),
-    },
-    CommandSpec {
-        name: "filterDelete",
-        about: "Delete versions of a deployed filter that are not in use",
-        example: "filterDelete affordable@1",
-        confirmation: Some("deletes the module"),
-        run: &Run::of(delete),
-    },
-    CommandSpec {
-        name: "filterVersions",
-        about: "List the versions of deployed filters",
-        example: "filterVersions",
-        confirmation: None,
-        run: &Run::of(async |cx, (): &()| list_versions(cx).await),
-    },
-    CommandSpec {
-        name: "filterAttachments",
-        about: "List the groups that have a deployed filter, with its statistics",
-        example: "filterAttachments -g bargain-hunters",
-        confirmation: None,
-        run: &Run::of(list_attachments),
-    },
-];
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "filterAttachments",
+    about: "List the groups that have a deployed filter, with its statistics",
+    example: "filterAttachments -g bargain-hunters",
+    confirmation: None,
+    run: &Run::of(list_attachments),
+}];
+
+pub(crate) const DEPLOY: CommandSpec = CommandSpec {
+    name: "filter deploy",
+    about: "Check a filter module, and store it as the named filter's next version",
+    example: "filter deploy affordable affordable.wasm",
+    confirmation: None,
+    run: &Run::of(deploy),
+};
+
+pub(crate) const ATTACH: CommandSpec = CommandSpec {
+    name: "filter attach",
+    about: "Let a group get only the messages that a filter or an expression keeps",
+    example: "filter attach affordable -g bargain-hunters -t Orders --param limit=100 --on-error dead-letter",
+    confirmation: None,
+    run: &Run::of(attach),
+};
+
+pub(crate) const DETACH: CommandSpec = CommandSpec {
+    name: "filter detach",
+    about: "Let a group get all messages of a topic again",
+    example: "filter detach -g bargain-hunters -t Orders",
+    confirmation: Some("lets the group get all messages of the topic"),
+    run: &Run::of(detach),
+};
+
+pub(crate) const DELETE: CommandSpec = CommandSpec {
+    name: "filter delete",
+    about: "Delete versions of a deployed filter that are not in use",
+    example: "filter delete affordable@1",
+    confirmation: Some("deletes the module"),
+    run: &Run::of(delete),
+};
+
+pub(crate) const VERSIONS: CommandSpec = CommandSpec {
+    name: "filter versions",
+    about: "List the versions of deployed filters",
+    example: "filter versions",
+    confirmation: None,
+    run: &Run::of(async |cx, (): &()| list_versions(cx).await),
+};
 
 #[derive(Args)]
 struct FilterDeployArgs {
@@ -184,7 +186,6 @@ pub(super) fn parameters(given: &[Parameter]) -> Result<BTreeMap<String, String>
 
 fn describe_error_policy(policy: &str) -> String {
     let effect = match OnError::parse(policy) {
-        _ if !dialect::is_plain_mode() => return format!("on an error: {policy}"),
         OnError::Pass => "the group gets the message",
         OnError::Drop => "the message is dropped",
         OnError::DeadLetter => "the message becomes a dead letter",
@@ -348,9 +349,8 @@ async fn attach(cx: &Context, args: &FilterAttachArgs) -> Outcome {
     if attachment.expression().is_none() {
         let parameters = Some(parameters_text(&attachment)).filter(|text| !text.is_empty());
         filter = format!("through {filter}");
-        let separator = if dialect::is_plain_mode() { '.' } else { ';' };
         settings = format!(
-            "parameters: {}{separator} {settings}",
+            "parameters: {}. {settings}",
             parameters.as_deref().unwrap_or("none")
         );
     }
@@ -441,22 +441,22 @@ async fn list_versions(cx: &Context) -> Outcome {
 
 pub(crate) fn versions_table(versions: &[Version<'_>]) -> Report {
     let columns: &[Column<Version<'_>>] = &[
-        ("#Name", "name", |row| plain_cell(&*row.version.name)),
-        ("#Version", "version", |row| plain_cell(row.version.version)),
-        ("#Deployed", "deployed", |row| {
+        ("Name", "name", |row| plain_cell(&*row.version.name)),
+        ("Version", "version", |row| plain_cell(row.version.version)),
+        ("Deployed", "deployed", |row| {
             formatted_cell(
                 row.version.deployed_timestamp,
                 text::time(row.version.deployed_timestamp),
             )
         }),
-        ("#Bytes", "size", |row| plain_cell(row.version.size)),
-        ("#Hash", "hash", |row| {
+        ("Bytes", "size", |row| plain_cell(row.version.size)),
+        ("Hash", "hash", |row| {
             formatted_cell(&*row.version.hash, format!("{:.12}", row.version.hash))
         }),
-        ("#Brokers", "brokers", |row| {
+        ("Brokers", "brokers", |row| {
             formatted_cell(row.brokers.clone(), row.brokers.join(","))
         }),
-        ("#Used By", "usedBy", |row| {
+        ("Used By", "usedBy", |row| {
             formatted_cell(row.used_by.clone(), row.used_by.join(","))
         }),
     ];
@@ -471,31 +471,31 @@ fn notes_json(notes: &[FilterNote]) -> Vec<serde_json::Value> {
 }
 
 const ATTACHMENT_COLUMNS: &[Column<Attachment>] = &[
-    ("#Group", "group", |row| {
+    ("Group", "group", |row| {
         plain_cell(&*row.totals.attachment.group)
     }),
-    ("#Topic", "topic", |row| {
+    ("Topic", "topic", |row| {
         plain_cell(&*row.totals.attachment.topic)
     }),
-    ("#Filter", "", |row| {
+    ("Filter", "", |row| {
         plain_cell(row.totals.attachment.filter())
     }),
     ("", "name", |row| plain_cell(&*row.totals.attachment.name)),
     ("", "version", |row| {
         plain_cell(row.totals.attachment.version)
     }),
-    ("#On Error", "onError", |row| {
+    ("On Error", "onError", |row| {
         plain_cell(&*row.totals.attachment.on_error)
     }),
-    ("#Kept", "kept", |row| plain_cell(row.totals.kept)),
-    ("#Dropped", "dropped", |row| plain_cell(row.totals.dropped)),
-    ("#Failed", "failed", |row| {
+    ("Kept", "kept", |row| plain_cell(row.totals.kept)),
+    ("Dropped", "dropped", |row| plain_cell(row.totals.dropped)),
+    ("Failed", "failed", |row| {
         plain_cell(row.totals.failed).colour_row_if(row.totals.failed > 0, Colour::Yellow)
     }),
-    ("#Brokers", "brokers", |row| {
+    ("Brokers", "brokers", |row| {
         formatted_cell(row.brokers.clone(), row.brokers.join(","))
     }),
-    ("#Parameters", "parameters", |row| {
+    ("Parameters", "parameters", |row| {
         formatted_cell(
             json!(row.totals.attachment.parameters),
             parameters_text(&row.totals.attachment),
@@ -520,9 +520,7 @@ pub(crate) fn attachments_table(rows: &[Attachment]) -> Report {
         )
     });
     let blocking = rows.iter().filter(|row| {
-        dialect::is_plain_mode()
-            && row.totals.failed > 0
-            && OnError::parse(&row.totals.attachment.on_error) == OnError::Fail
+        row.totals.failed > 0 && OnError::parse(&row.totals.attachment.on_error) == OnError::Fail
     });
     let blocking = blocking.map(|row| {
         format!(

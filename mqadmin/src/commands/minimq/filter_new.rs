@@ -1,4 +1,4 @@
-//! `mqadmin filterNew`: creates a starter project for a WebAssembly message filter. The project includes a copy of the
+//! `mqadmin filter new`: creates a starter project for a WebAssembly message filter. The project includes a copy of the
 //! SDK or the C header, so that it can be built anywhere.
 
 use std::path::Path;
@@ -13,13 +13,13 @@ use crate::output::report::Report;
 use crate::output::text;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
-    name: "filterNew",
+pub(crate) const NEW: CommandSpec = CommandSpec {
+    name: "filter new",
     about: "Create a small project with a filter",
-    example: "filterNew big-orders",
+    example: "filter new big-orders",
     confirmation: None,
     run: &Run::offline(async |cx, args: &FilterNewArgs| create_project(cx, args)),
-}];
+};
 
 #[derive(Args)]
 struct FilterNewArgs {

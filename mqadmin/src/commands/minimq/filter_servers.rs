@@ -1,4 +1,4 @@
-//! `filterList` and `filterPush`, which talk directly to filter servers.
+//! `filter list` and `filterPush`, which talk directly to filter servers.
 
 use clap::Args;
 use minimq_client::admin::ClusterFilters;
@@ -22,22 +22,21 @@ const UNAFFECTED_CONSUMERS_NOTE: &str = "This does not affect consumers that upl
 /// The state of an attached filter that has had no message lately.
 const IDLE: &str = "idle";
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "filterList",
-        about: "List the filters that filter servers run, with their statistics",
-        example: "filterList",
-        confirmation: None,
-        run: &Run::of(list),
-    },
-    CommandSpec {
-        name: "filterPush",
-        about: "Upload a filter module to the filter servers of a topic",
-        example: "filterPush big-orders.wasm -t Orders -g billing",
-        confirmation: None,
-        run: &Run::of(push),
-    },
-];
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "filterPush",
+    about: "Upload a filter module to the filter servers of a topic",
+    example: "filterPush big-orders.wasm -t Orders -g billing",
+    confirmation: None,
+    run: &Run::of(push),
+}];
+
+pub(crate) const LIST: CommandSpec = CommandSpec {
+    name: "filter list",
+    about: "List the filters that filter servers run, with their statistics",
+    example: "filter list",
+    confirmation: None,
+    run: &Run::of(list),
+};
 
 #[derive(Args)]
 struct FilterListArgs {
@@ -131,9 +130,7 @@ async fn list(cx: &Context, args: &FilterListArgs) -> Outcome {
         }
         rows.extend(stats.filters.into_iter().map(Some).map(row));
     }
-    let droppable_columns = &[
-        "#Hash", "#Class", "#Broker", "#P50(us)", "#Memory", "#P99(us)",
-    ];
+    let droppable_columns = &["Hash", "Filter", "Broker", "P50(us)", "Memory", "P99(us)"];
     Ok(Report::new(json.into())
         .screen_columns(&rows, LIST_COLUMNS, droppable_columns)
         .with_failures(failures))
@@ -168,7 +165,7 @@ fn add_idle_filters(filters: &mut Vec<FilterStats>, deployed: &ClusterFilters, b
     }
 }
 
-/// A row of `filterList`. A filter server without filters has one row too.
+/// A row of `filter list`. A filter server without filters has one row too.
 struct FilterRow {
     addr: String,
     broker: String,
@@ -177,45 +174,45 @@ struct FilterRow {
 
 /// The JSON keys are empty because `list` builds its JSON separately.
 const LIST_COLUMNS: &[Column<FilterRow>] = &[
-    ("#Filter Server", "", |row| plain_cell(&*row.addr)),
-    ("#Broker", "", |row| plain_cell(&*row.broker)),
-    ("#Topic@Group", "", |row| match &row.filter {
+    ("Filter Server", "", |row| plain_cell(&*row.addr)),
+    ("Broker", "", |row| plain_cell(&*row.broker)),
+    ("Topic@Group", "", |row| match &row.filter {
         Some(stats) => plain_cell(format!("{}@{}", stats.topic, stats.consumer_group)),
         None => plain_cell("(no filter)"),
     }),
-    ("#Class", "", |row| {
+    ("Filter", "", |row| {
         plain_cell(row.filter.as_ref().map(|stats| &*stats.class_name))
     }),
-    ("#Hash", "", |row| {
+    ("Hash", "", |row| {
         plain_cell(
             row.filter
                 .as_ref()
                 .map(|stats| format!("{:.12}", stats.hash)),
         )
     }),
-    ("#State", "", |row| {
+    ("State", "", |row| {
         let state = row.filter.as_ref().map(|stats| &*stats.state);
         plain_cell(state).colour_row_if(
             state.is_some_and(|state| state != "active" && state != IDLE),
             Colour::Yellow,
         )
     }),
-    ("#Received", "", |row| {
+    ("Received", "", |row| {
         plain_cell(row.filter.as_ref().map(|stats| stats.received))
     }),
-    ("#Matched", "", |row| {
+    ("Matched", "", |row| {
         plain_cell(row.filter.as_ref().map(|stats| stats.matched))
     }),
-    ("#Failed", "", |row| {
+    ("Failed", "", |row| {
         plain_cell(row.filter.as_ref().map(|stats| stats.failed))
     }),
-    ("#P50(us)", "", |row| {
+    ("P50(us)", "", |row| {
         plain_cell(row.filter.as_ref().map(|stats| micros(stats.p50_nanos)))
     }),
-    ("#P99(us)", "", |row| {
+    ("P99(us)", "", |row| {
         plain_cell(row.filter.as_ref().map(|stats| micros(stats.p99_nanos)))
     }),
-    ("#Memory", "", |row| {
+    ("Memory", "", |row| {
         plain_cell(row.filter.as_ref().map(|stats| size(stats.memory)))
     }),
 ];

@@ -1,4 +1,4 @@
-//! `mqadmin filterTest`: runs a WebAssembly filter or a `--where` expression locally on the messages of a file or
+//! `mqadmin filter test`: runs a WebAssembly filter or a `--where` expression locally on the messages of a file or
 //! topic, and counts how many it keeps, drops or fails on. `--against` compares its verdicts with those of a second
 //! filter.
 
@@ -29,13 +29,13 @@ use crate::syntax::command::{CommandSpec, Outcome, Run};
 /// How many failures and differences are listed.
 const MAX_LISTED: usize = 20;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
-    name: "filterTest",
+pub(crate) const TEST: CommandSpec = CommandSpec {
+    name: "filter test",
     about: "Run a filter module or an expression locally, on a file or on a topic",
-    example: "filterTest big-orders.wasm -t Orders --max 1000",
+    example: "filter test big-orders.wasm -t Orders --max 1000",
     confirmation: None,
     run: &Run::of(test),
-}];
+};
 
 #[derive(Args)]
 #[command(mut_arg("begin", |arg| arg.short(None).conflicts_with("file")))]

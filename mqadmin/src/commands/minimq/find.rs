@@ -1,4 +1,4 @@
-//! `mqadmin findMessages`: scans a topic for the newest messages that match a period, tag, expression or text. A search
+//! `mqadmin topic search`: scans a topic for the newest messages that match a period, tag, expression or text. A search
 //! that stops at a limit can be resumed.
 
 use clap::Args;
@@ -12,15 +12,7 @@ use crate::output::report::{OutputFormat, Report};
 use crate::output::terminal;
 use crate::queries::search::{Search, Stop, readable_queues};
 use crate::queries::selection::{Content, Selection};
-use crate::syntax::command::{CommandSpec, Outcome, Run};
-
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
-    name: "findMessages",
-    about: "Find the newest messages by time, tag, SQL expression or text in the body",
-    example: "findMessages Orders --begin -2h --text \"order 17\"",
-    confirmation: None,
-    run: &Run::of(async |cx, args: &FindMessagesArgs| find(cx, &args.topic, &args.scan).await),
-}];
+use crate::syntax::command::Outcome;
 
 #[derive(Args)]
 struct FindMessagesArgs {

@@ -1,10 +1,9 @@
-//! `kvList`, `groupList` and `aclList`, which list a name server's key-value pairs, consumer groups and ACL accounts.
+//! `kvList`, `group list` and `aclList`, which list a name server's key-value pairs, consumer groups and ACL accounts.
 
 use std::time::Duration;
 
 use clap::Args;
-use minimq_protocol::body::PlainAccessConfig;
-use minimq_protocol::body::SubscriptionGroupConfig;
+use minimq_protocol::body::{PlainAccessConfig, SubscriptionGroupConfig};
 use minimq_protocol::name::RETRY_PREFIX;
 use serde_json::json;
 
@@ -30,13 +29,6 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         run: &Run::of(list_key_values),
     },
     CommandSpec {
-        name: "groupList",
-        about: "List the consumer groups; on a terminal with their members and lag",
-        example: "groupList -c DefaultCluster",
-        confirmation: None,
-        run: &Run::of(list_groups),
-    },
-    CommandSpec {
         name: "aclList",
         about: "List the accounts of brokers with their permissions, without secrets",
         example: "aclList -b broker-a",
@@ -44,6 +36,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         run: &Run::of(list_accounts),
     },
 ];
+
+pub(crate) const LIST: CommandSpec = CommandSpec {
+    name: "group list",
+    about: "List the consumer groups; on a terminal with their members and lag",
+    example: "group list -c DefaultCluster",
+    confirmation: None,
+    run: &Run::of(list_groups),
+};
 
 #[derive(Args)]
 struct KvListArgs {
@@ -69,8 +69,8 @@ async fn list_key_values(cx: &Context, args: &KvListArgs) -> Outcome {
     Ok(Report::new(json!(table)).text_columns(
         &table,
         &[
-            ("#Key", |(key, _)| plain_cell(key.as_str())),
-            ("#Value", |(_, value)| plain_cell(value.as_str())),
+            ("Key", |(key, _)| plain_cell(key.as_str())),
+            ("Value", |(_, value)| plain_cell(value.as_str())),
         ],
     ))
 }
@@ -78,19 +78,18 @@ async fn list_key_values(cx: &Context, args: &KvListArgs) -> Outcome {
 async fn groups_with_lag(cx: &Context, masters: &[String]) -> Outcome {
     let (groups, failures) = lag::read(cx, masters, Scope::All).await?;
     let mut columns: Vec<Column<GroupLag>> = vec![
-        ("#Group", "", |group| plain_cell(&*group.group)),
-        ("#State", "", |group| {
+        ("Group", "", |group| plain_cell(&*group.group)),
+        ("State", "", |group| {
             plain_cell(group.state()).colour_row_if(
                 group.is_paused || group.is_late(lag::LATE_AFTER),
                 Colour::Yellow,
             )
         }),
-        ("#Members", "", |group| plain_cell(group.members.len())),
-        ("#Lag", "", |group| plain_cell(group.total.messages)),
+        ("Members", "", |group| plain_cell(group.members.len())),
+        ("Lag", "", |group| plain_cell(group.total.messages)),
     ];
-    let show_in_text = true;
-    columns.extend(lag_details(show_in_text));
-    columns.push(("#Topics", "", |group| {
+    columns.extend(lag_details());
+    columns.push(("Topics", "", |group| {
         let topics = group
             .topics
             .keys()
@@ -104,17 +103,17 @@ async fn groups_with_lag(cx: &Context, masters: &[String]) -> Outcome {
     Ok(Report::default().with_failures(failures).screen_columns(
         &groups,
         &columns,
-        &["#Topics", "#Members"],
+        &["Topics", "Members"],
     ))
 }
 
 const IDLE_COLUMNS: &[Column<GroupLag>] = &[
-    ("#Group", "group", |group| plain_cell(&*group.group)),
-    ("#Idle", "idleSeconds", |group| {
+    ("Group", "group", |group| plain_cell(&*group.group)),
+    ("Idle", "idleSeconds", |group| {
         let time = group.idle_time().unwrap_or_default();
         formatted_cell(time.as_secs(), text::span(time))
     }),
-    ("#Lag", "lag", |group| plain_cell(group.total.messages)),
+    ("Lag", "lag", |group| plain_cell(group.total.messages)),
 ];
 
 async fn list_groups(cx: &Context, args: &GroupListArgs) -> Outcome {
@@ -125,7 +124,7 @@ async fn list_groups(cx: &Context, args: &GroupListArgs) -> Outcome {
             .columns(&groups, IDLE_COLUMNS)
             .with_failures(failures));
     }
-    if cx.is_on_terminal() && !args.all {
+    if cx.writes_for_people() && !args.all {
         return groups_with_lag(cx, &brokers).await;
     }
     let (answers, failures) = cx.fan_out(&brokers, |addr| cx.admin.groups(addr)).await?;
@@ -135,23 +134,21 @@ async fn list_groups(cx: &Context, args: &GroupListArgs) -> Outcome {
     let report = Report::default().columns(
         &groups,
         &[
-            ("#Addr", "addr", |(addr, _)| plain_cell(*addr)),
+            ("Address", "addr", |(addr, _)| plain_cell(*addr)),
             ("", "config", |(_, group)| plain_cell(json_of(group))),
-            ("#Group", "", |(_, group)| plain_cell(&*group.group_name)),
-            ("#Enabled", "", |(_, group)| {
-                plain_cell(group.consume_enable)
-            }),
-            ("#Broadcast", "", |(_, group)| {
+            ("Group", "", |(_, group)| plain_cell(&*group.group_name)),
+            ("Enabled", "", |(_, group)| plain_cell(group.consume_enable)),
+            ("Broadcast", "", |(_, group)| {
                 plain_cell(group.consume_broadcast_enable)
             }),
-            ("#Retry Queues", "", |(_, group)| {
+            ("Retry Queues", "", |(_, group)| {
                 plain_cell(group.retry_queue_nums)
             }),
-            ("#Retries", "", |(_, group)| match group.retry_max_times {
+            ("Retries", "", |(_, group)| match group.retry_max_times {
                 SubscriptionGroupConfig::UNLIMITED_RETRIES => plain_cell("unlimited"),
                 retries => plain_cell(retries),
             }),
-            ("#Broker Id", "", |(_, group)| plain_cell(group.broker_id)),
+            ("Broker Id", "", |(_, group)| plain_cell(group.broker_id)),
         ],
     );
     Ok(report.with_failures(failures))
@@ -190,24 +187,24 @@ async fn list_accounts(cx: &Context, args: &MastersArgs) -> Outcome {
 
 /// Each row is the address of a broker and one of its accounts.
 const ACCOUNT_COLUMNS: &[Column<(String, PlainAccessConfig)>] = &[
-    ("#Addr", "", |(addr, _)| plain_cell(addr.as_str())),
-    ("#Account", "accessKey", |(_, account)| {
+    ("Address", "", |(addr, _)| plain_cell(addr.as_str())),
+    ("Account", "accessKey", |(_, account)| {
         plain_cell(account.access_key.clone())
     }),
-    ("#Admin", "admin", |(_, account)| plain_cell(account.admin)),
-    ("#White Address", "whiteRemoteAddress", |(_, account)| {
+    ("Admin", "admin", |(_, account)| plain_cell(account.admin)),
+    ("White Address", "whiteRemoteAddress", |(_, account)| {
         plain_cell(account.white_remote_address.clone())
     }),
-    ("#Topics", "defaultTopicPerm", |(_, account)| {
+    ("Topics", "defaultTopicPerm", |(_, account)| {
         plain_cell(account.default_topic_perm.clone())
     }),
-    ("#Groups", "defaultGroupPerm", |(_, account)| {
+    ("Groups", "defaultGroupPerm", |(_, account)| {
         plain_cell(account.default_group_perm.clone())
     }),
-    ("#Topic Perms", "topicPerms", |(_, account)| {
+    ("Topic Perms", "topicPerms", |(_, account)| {
         permissions(account.topic_perms.as_deref())
     }),
-    ("#Group Perms", "groupPerms", |(_, account)| {
+    ("Group Perms", "groupPerms", |(_, account)| {
         permissions(account.group_perms.as_deref())
     }),
 ];

@@ -1,4 +1,4 @@
-//! Reads files of messages with one JSON object on each line, as `mqadmin consume` writes them.
+//! Reads files of messages with one JSON object on each line, as `mqadmin topic consume` writes them.
 
 use std::io::{BufRead, Cursor, Read};
 

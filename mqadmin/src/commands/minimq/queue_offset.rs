@@ -1,4 +1,4 @@
-//! `skipMessage` and `setQueueOffset`, which change a consumer group's offset in one queue: past the message that
+//! `group skip` and `group move`, which change a consumer group's offset in one queue: past the message that
 //! blocks it, or to any offset. Both work like a compare-and-set: the user states the group's current offset, and
 //! nothing changes if the group has moved since.
 
@@ -13,24 +13,7 @@ use crate::options::values::integer;
 use crate::output::report::Report;
 use crate::queries::effects::SeekEffect;
 use crate::queries::one_queue::describe_message;
-use crate::syntax::command::{CommandSpec, Outcome, Run};
-
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "skipMessage",
-        about: "Move a group past the one message that blocks a queue",
-        example: "skipMessage -g billing -t Orders -b broker-a -i 0 --offset 17 --dead-letter",
-        confirmation: Some("moves the group past a message that it has not consumed"),
-        run: &Run::of(run_skip_message),
-    },
-    CommandSpec {
-        name: "setQueueOffset",
-        about: "Set a group's offset in one queue",
-        example: "setQueueOffset -g billing -t Orders -b broker-a -i 0 --from 17 --to 20",
-        confirmation: Some("moves the group: messages are consumed again or skipped"),
-        run: &Run::of(run_set_queue_offset),
-    },
-];
+use crate::syntax::command::Outcome;
 
 #[derive(Args)]
 struct GroupInQueue {

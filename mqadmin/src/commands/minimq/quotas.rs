@@ -1,5 +1,5 @@
-//! `quotaStatus` lists the rate limits of topics, groups and accounts with their usage, and `updateAccountQuota`
-//! changes those of an account.
+//! `quota list` lists the rate limits of topics, groups and accounts with their usage, and `quota set` changes
+//! those of an account.
 
 use clap::Args;
 use minimq_protocol::body::attribute_changes;
@@ -17,22 +17,13 @@ use crate::output::report::Report;
 use crate::queries::quotas::{Quota, quotas_at, totals_note};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "quotaStatus",
-        about: "List the quotas of topics, groups and accounts, and who is being limited",
-        example: "quotaStatus",
-        confirmation: None,
-        run: &Run::of(status),
-    },
-    CommandSpec {
-        name: "updateAccountQuota",
-        about: "Limit how fast an account may send and consume at each broker",
-        example: "updateAccountQuota -c DefaultCluster -u orders-app -a +send.rate=1000",
-        confirmation: None,
-        run: &Run::of(update_account),
-    },
-];
+pub(crate) const LIST: CommandSpec = CommandSpec {
+    name: "quota list",
+    about: "List the quotas of topics, groups and accounts, and who is being limited",
+    example: "quota list",
+    confirmation: None,
+    run: &Run::of(status),
+};
 
 #[derive(Args)]
 #[command(mut_arg("broker", |arg| arg.help(Target::BROKER_OR_ALL)))]
@@ -55,28 +46,28 @@ pub(crate) struct UpdateAccountQuotaArgs {
 }
 
 const COLUMNS: &[Column<Quota>] = &[
-    ("#Broker Name", "broker", |quota| {
+    ("Broker", "broker", |quota| {
         formatted_cell(&*quota.broker, quota.broker_label())
     }),
     ("", "addr", |quota| plain_cell(&*quota.addr)),
-    ("#Kind", "kind", |quota| plain_cell(&*quota.usage.kind)),
-    ("#Name", "name", |quota| plain_cell(&*quota.usage.name)),
-    ("#Quota", "quota", |quota| plain_cell(&*quota.usage.quota)),
-    ("#Limit/s", "limit", |quota| plain_cell(quota.usage.limit)),
-    ("#Used/s", "rate", |quota| {
+    ("Kind", "kind", |quota| plain_cell(&*quota.usage.kind)),
+    ("Name", "name", |quota| plain_cell(&*quota.usage.name)),
+    ("Quota", "quota", |quota| plain_cell(&*quota.usage.quota)),
+    ("Limit/s", "limit", |quota| plain_cell(quota.usage.limit)),
+    ("Used/s", "rate", |quota| {
         formatted_cell(quota.usage.rate, format!("{:.1}", quota.used()))
     }),
     ("", "storedBytes", |quota| plain_cell(quota.usage.stored)),
-    ("#Limiting", "limiting", |quota| {
+    ("Limiting", "limiting", |quota| {
         formatted_cell(
             quota.is_limiting(),
             if quota.is_limiting() { "yes" } else { "no" },
         )
     }),
-    ("#Limited", "limited", |quota| {
+    ("Limited", "limited", |quota| {
         plain_cell(quota.usage.limited)
     }),
-    ("#Dropped", "dropped", |quota| {
+    ("Dropped", "dropped", |quota| {
         plain_cell(quota.usage.dropped)
     }),
 ];

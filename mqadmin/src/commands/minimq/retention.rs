@@ -1,4 +1,4 @@
-//! `purgeTopic`, and the commands for a broker's archive. The archive keeps messages in objects called *segments*. An
+//! `topic purge`, and the commands for a broker's archive. The archive keeps messages in objects called *segments*. An
 //! *orphan* is an object there that the broker does not use.
 
 use clap::Args;
@@ -20,59 +20,47 @@ use crate::queries::overview::size;
 use crate::queries::ranking::TopicTotal;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "purgeTopic",
-        about: "Remove a topic's messages, and keep its groups and offsets",
-        example: "purgeTopic -t Orders --before -7d",
-        confirmation: Some("removes the messages for all groups, also from the archive"),
-        run: &Run::of(purge),
-    },
-    CommandSpec {
-        name: "archiveStatus",
-        about: "Show how far back each topic has messages, and whether archiving works",
-        example: "archiveStatus -t Orders",
-        confirmation: None,
-        run: &Run::of(status),
-    },
-    CommandSpec {
-        name: "archiveVerify",
-        about: "Read the archive, and list the segments that are missing or damaged",
-        example: "archiveVerify -b broker-a",
-        confirmation: None,
-        run: &Run::of(verify),
-    },
-    CommandSpec {
-        name: "archiveAdopt",
-        about: "Make a restored broker the owner of its archive",
-        example: "archiveAdopt -b broker-a",
-        confirmation: Some(
-            "takes the archive from its present owner, lets this broker delete from it, and gives up missing segments",
-        ),
-        run: &Run::of(adopt),
-    },
-    CommandSpec {
-        name: "archiveRecover",
-        about: "Bring back a topic's expired messages that the archive still has",
-        example: "archiveRecover -t Orders --keep 400d",
-        confirmation: None,
-        run: &Run::of(recover),
-    },
-    CommandSpec {
-        name: "archiveOrphans",
-        about: "List the objects in the archive that a broker does not use",
-        example: "archiveOrphans -b broker-a",
-        confirmation: None,
-        run: &Run::of(list_orphans),
-    },
-    CommandSpec {
-        name: "archiveClean",
-        about: "Delete the objects that `archive orphans` lists",
-        example: "archiveClean -b broker-a",
-        confirmation: Some("deletes the objects in the archive that this broker does not use"),
-        run: &Run::of(remove_orphans),
-    },
-];
+pub(crate) const VERIFY: CommandSpec = CommandSpec {
+    name: "archive verify",
+    about: "Read the archive, and list the segments that are missing or damaged",
+    example: "archive verify -b broker-a",
+    confirmation: None,
+    run: &Run::of(verify),
+};
+
+pub(crate) const ADOPT: CommandSpec = CommandSpec {
+    name: "archive adopt",
+    about: "Make a restored broker the owner of its archive",
+    example: "archive adopt -b broker-a",
+    confirmation: Some(
+        "takes the archive from its present owner, lets this broker delete from it, and gives up missing segments",
+    ),
+    run: &Run::of(adopt),
+};
+
+pub(crate) const RECOVER: CommandSpec = CommandSpec {
+    name: "archive recover",
+    about: "Bring back a topic's expired messages that the archive still has",
+    example: "archive recover -t Orders --keep 400d",
+    confirmation: None,
+    run: &Run::of(recover),
+};
+
+pub(crate) const ORPHANS: CommandSpec = CommandSpec {
+    name: "archive orphans",
+    about: "List the objects in the archive that a broker does not use",
+    example: "archive orphans -b broker-a",
+    confirmation: None,
+    run: &Run::of(list_orphans),
+};
+
+pub(crate) const CLEAN: CommandSpec = CommandSpec {
+    name: "archive clean",
+    about: "Delete the objects that `archive orphans` lists",
+    example: "archive clean -b broker-a",
+    confirmation: Some("deletes the objects in the archive that this broker does not use"),
+    run: &Run::of(remove_orphans),
+};
 
 #[derive(Args)]
 #[command(mut_arg("broker", |arg| arg.help(Target::BROKER_OR_ALL)))]
@@ -205,9 +193,7 @@ pub(crate) async fn purge(cx: &Context, args: &PurgeTopicArgs) -> Outcome {
         "topic": topic, "before": before, "brokers": Vec::from_iter(counts),
         "spaceBackAfter": latest_reclaim.as_ref().map(|reclaim| reclaim.expires_ms),
     });
-    let reclaim_note = latest_reclaim
-        .filter(|_| cx.is_on_terminal())
-        .map(|reclaim| reclaim.explanation());
+    let reclaim_note = latest_reclaim.map(|reclaim| reclaim.explanation());
     let effect = match cx.dry_run {
         true => purge_effect(cx, &brokers, topic, before).await.ok(),
         false => None,
@@ -239,43 +225,43 @@ fn time_cell(ms: Option<i64>) -> Cell {
 }
 
 const COLUMNS: &[Column<TopicRetention>] = &[
-    ("#Topic", "topic", |retention| {
+    ("Topic", "topic", |retention| {
         plain_cell(retention.topic.as_str())
     }),
-    ("#Keeps", "hours", |retention| {
+    ("Keeps", "hours", |retention| {
         formatted_cell(retention.hours, text::hours(retention.hours))
     }),
     ("", "archived", |retention| {
         plain_cell(retention.is_archived)
     }),
-    ("#On Disk Since", "localFirst", |retention| {
+    ("On Disk Since", "localFirst", |retention| {
         time_cell(retention.local_first_ms)
     }),
-    ("#In Archive Since", "archiveFirst", |retention| {
+    ("In Archive Since", "archiveFirst", |retention| {
         time_cell(retention.archive_first_ms)
     }),
     ("", "archiveLast", |retention| {
         time_cell(retention.archive_last_ms)
     }),
-    ("#Segments", "segments", |retention| {
+    ("Segments", "segments", |retention| {
         plain_cell(retention.segments)
     }),
     ("", "expiredSegments", |retention| {
         plain_cell(retention.expired_segments)
     }),
-    ("#Archived", "messages", |retention| {
+    ("Archived", "messages", |retention| {
         plain_cell(retention.messages)
     }),
-    ("#Size", "bytes", |retention| {
+    ("Size", "bytes", |retention| {
         formatted_cell(retention.bytes, size(retention.bytes))
     }),
-    ("#Waiting", "waitingMessages", |retention| {
+    ("Waiting", "waitingMessages", |retention| {
         plain_cell(retention.waiting_messages)
     }),
     ("", "waitingSince", |retention| {
         time_cell(retention.waiting_since_ms)
     }),
-    ("#Lost", "lostMessages", |retention| {
+    ("Lost", "lostMessages", |retention| {
         plain_cell(retention.lost_messages).colour_row_if(retention.lost_messages > 0, Colour::Red)
     }),
 ];

@@ -1,4 +1,4 @@
-//! `mqadmin send` (`topic produce`): sends messages from arguments, a file or a pipe. With `--count` it is a simple
+//! `mqadmin topic produce` (`topic produce`): sends messages from arguments, a file or a pipe. With `--count` it is a simple
 //! benchmark.
 
 use std::cell::RefCell;
@@ -18,7 +18,6 @@ use serde_json::json;
 use super::send_input::{Delay, Envelope, Framing, Input, MAX_CHUNK_MESSAGES, Messages, Source};
 use super::send_pipeline::TopicSender;
 use crate::connection::context::Context;
-use crate::dialect;
 use crate::failure::Failure;
 use crate::operations::sending::{PRODUCER_GROUP, Stored, chosen_queue};
 use crate::options::values::{FreeText, integer, refuse_without, variant, within};
@@ -34,14 +33,14 @@ const DEFAULT_BODY_SIZE: usize = 1024;
 const MAX_BODY_SIZE: usize = 4 << 20;
 const INTERRUPTED: &str = "a signal came before the end of the input";
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
-    name: "send",
+pub(crate) const PRODUCE: CommandSpec = CommandSpec {
+    name: "topic produce",
     about: "Send messages from arguments, files or standard input",
-    example: "send Orders first second\n  mqadmin send Orders --file orders.jsonl --each json\n  mqadmin send Trial \
+    example: "topic produce Orders first second\n  mqadmin topic produce Orders --file orders.jsonl --each json\n  mqadmin topic produce Trial \
               --count 100000",
     confirmation: None,
     run: &Run::of(send),
-}];
+};
 
 #[derive(Args)]
 struct SendArgs {
@@ -296,9 +295,7 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
     if args.count.is_some() {
         report = speed.into_inner().add_to(report, elapsed);
     }
-    if let Some(Delay::Level(level @ 1..)) = envelope.delay
-        && dialect::is_plain_mode()
-    {
+    if let Some(Delay::Level(level @ 1..)) = envelope.delay {
         report = report.line(format!(
             "--delay {level} is a delay level, which `timer list` does not show. For a length of time, add a unit, as \
              in --delay {level}s."

@@ -1,4 +1,4 @@
-//! Reads the input of `mqadmin send` and turns it into messages. Reading has its own thread, so that waiting on an open
+//! Reads the input of `mqadmin topic produce` and turns it into messages. Reading has its own thread, so that waiting on an open
 //! pipe does not delay the messages already read.
 
 use std::iter;

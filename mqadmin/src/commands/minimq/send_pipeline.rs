@@ -1,4 +1,4 @@
-//! Sends the messages that `mqadmin send` has read. Messages exported by `consume --each json` keep their ids and born
+//! Sends the messages that `mqadmin topic produce` has read. Messages exported by `consume --each json` keep their ids and born
 //! timestamps. Those from the same source queue go to the same target queue, in their original order. But a message of
 //! a message group goes to the queue of that group.
 

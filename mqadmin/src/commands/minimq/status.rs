@@ -1,4 +1,4 @@
-//! One-screen overviews of a cluster: `mqadmin status` shows its servers and the groups that lag most, and `top` keeps
+//! One-screen overviews of a cluster: `mqadmin cluster describe` shows its servers and the groups that lag most, and `top` keeps
 //! refreshing the brokers and groups.
 
 use std::time::Duration;
@@ -26,22 +26,21 @@ use crate::queries::progress::{GroupProgress, all_groups};
 use crate::queries::proxies::ProxyState;
 use crate::syntax::command::{CommandSpec, Mode, Outcome, Run};
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "status",
-        about: "Show the roles, health, throughput, lag and disks on one screen",
-        example: "status",
-        confirmation: None,
-        run: &Run::of(status),
-    },
-    CommandSpec {
-        name: "top",
-        about: "Watch the busiest brokers and groups",
-        example: "top --interval 2",
-        confirmation: None,
-        run: &Run::in_mode(Mode::Endless("--times"), top),
-    },
-];
+pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "top",
+    about: "Watch the busiest brokers and groups",
+    example: "top --interval 2",
+    confirmation: None,
+    run: &Run::in_mode(Mode::Endless("--times"), top),
+}];
+
+pub(crate) const DESCRIBE: CommandSpec = CommandSpec {
+    name: "cluster describe",
+    about: "Show the roles, health, throughput, lag and disks on one screen",
+    example: "cluster describe",
+    confirmation: None,
+    run: &Run::of(status),
+};
 
 #[derive(Args)]
 struct StatusArgs {
@@ -66,54 +65,54 @@ struct TopArgs {
     count: usize,
 }
 
-pub(crate) const BROKER_COLUMNS: &[Column<BrokerState>] = &[
-    ("#Cluster", "cluster", |row| {
+const BROKER_COLUMNS: &[Column<BrokerState>] = &[
+    ("Cluster", "cluster", |row| {
         plain_cell(&*row.address.cluster)
     }),
-    ("#Broker", "broker", |row| {
+    ("Broker", "broker", |row| {
         plain_cell(&*row.address.broker_name)
     }),
     ("", "id", |row| plain_cell(row.address.id)),
-    ("#Role", "role", |row| plain_cell(row.role())),
-    ("#Addr", "addr", |row| plain_cell(&*row.address.addr)),
-    ("#Health", "health", |row| {
+    ("Role", "role", |row| plain_cell(row.role())),
+    ("Address", "addr", |row| plain_cell(&*row.address.addr)),
+    ("Health", "health", |row| {
         plain_cell(row.health_label()).colour_row(row.colour())
     }),
     ("", "error", |row| plain_cell(row.state.reason())),
-    ("#Version", "version", |row| {
+    ("Version", "version", |row| {
         let full_version = row.stats.as_ref().map(version).unwrap_or_default();
-        formatted_cell(row.stat("brokerVersionDesc"), full_version)
+        formatted_cell(
+            row.stat("brokerVersionDesc"),
+            dialect::version(&full_version),
+        )
     }),
     ("", "minimqVersion", |row| {
         plain_cell(row.stat(MINIMQ_VERSION))
     }),
     ("", "uptime", |row| plain_cell(row.stat("runtime"))),
-    ("#In/s", "inTps", |row| row.rate_cell("putTps")),
-    ("#Out/s", "outTps", |row| row.rate_cell("getTransferedTps")),
-    ("#Disk", "diskRatio", |row| {
+    ("In/s", "inTps", |row| row.rate_cell("putTps")),
+    ("Out/s", "outTps", |row| row.rate_cell("getTransferedTps")),
+    ("Disk", "diskRatio", |row| {
         row.stat_cell(
             row.disk_usage(),
             format!("{:.0}%", row.disk_usage() * 100.0),
         )
     }),
-    ("#Behind", "dispatchBehindBytes", |row| {
-        let bytes = row.number("dispatchBehindBytes");
-        row.stat_cell(bytes, size(bytes))
+    ("", "dispatchBehindBytes", |row| {
+        row.stat_cell(row.number("dispatchBehindBytes"), String::new())
     }),
-    ("#Not Copied", "copyMissingBytes", |row| {
+    ("Lag", "copyMissingBytes", |row| {
         formatted_cell(row.lag_bytes, row.lag_bytes.map(size).unwrap_or_default())
     }),
 ];
 
-/// Omits the last column, the replication lag, if there are no slaves. Plain mode also omits the dispatch lag.
+/// Omits the last column, the replication lag, if there are no slaves.
 fn broker_columns(brokers: &[BrokerState]) -> Vec<Column<BrokerState>> {
     let has_slaves = brokers.iter().any(|broker| broker.address.id != 0);
-    let mut columns = BROKER_COLUMNS[..BROKER_COLUMNS.len() - usize::from(!has_slaves)].to_vec();
-    columns.retain(|(_, key, _)| !dialect::is_plain_mode() || *key != "dispatchBehindBytes");
-    columns
+    BROKER_COLUMNS[..BROKER_COLUMNS.len() - usize::from(!has_slaves)].to_vec()
 }
 
-pub(crate) const DROPPABLE_BROKER_COLUMNS: &[&str] = &["#Cluster", "#Behind", "#Version"];
+const DROPPABLE_BROKER_COLUMNS: &[&str] = &["Cluster", "Version"];
 
 /// All groups, with the largest lag first, and error lines for what could not be read.
 async fn groups_by_lag(cx: &Context) -> Result<(Vec<GroupProgress>, Vec<String>), Failure> {
@@ -133,81 +132,70 @@ async fn groups_by_lag(cx: &Context) -> Result<(Vec<GroupProgress>, Vec<String>)
 }
 
 const GROUP_COLUMNS: &[Column<GroupProgress>] = &[
-    ("#Group", "group", |row| plain_cell(&*row.group)),
-    ("#Members", "members", |row| plain_cell(row.clients.len())),
-    ("#Version", "", |row| match &row.newest_client {
-        Some(newest) => plain_cell(format!("{} {}", newest.language, newest.version)),
-        None => plain_cell("OFFLINE"),
+    ("Group", "group", |row| plain_cell(&*row.group)),
+    ("Members", "members", |row| plain_cell(row.clients.len())),
+    ("Version", "", |row| match &row.newest_client {
+        Some(newest) => plain_cell(dialect::version(&format!(
+            "{} {}",
+            newest.language, newest.version
+        ))),
+        None => plain_cell("offline"),
     }),
-    ("#Out/s", "tps", |row| {
+    ("Out/s", "tps", |row| {
         formatted_cell(row.tps, format!("{:.1}", row.tps))
     }),
-    ("#Behind", "diffTotal", |row| {
+    ("Lag", "diffTotal", |row| {
         plain_cell(row.lag_messages).colour_row_if(
             row.clients.is_empty() && row.lag_messages > 0,
             Colour::Yellow,
         )
     }),
+    ("Lag Time", "", |row| plain_cell(row.lag.oldest_age_text())),
     ("", "topics", |row| plain_cell(json!(row.topics))),
     ("", "queues", |row| plain_cell(json!(row.queues))),
 ];
 
-/// Adds the lag time only in plain mode, because scripts rely on the columns of other output.
-fn group_columns() -> Vec<Column<GroupProgress>> {
-    let mut columns = GROUP_COLUMNS.to_vec();
-    if dialect::is_plain_mode() {
-        columns.push(("#Lag Time", "", |group| {
-            plain_cell(group.lag.oldest_age_text())
-        }));
-    }
-    columns
-}
-
-const DROPPABLE_GROUP_COLUMNS: &[&str] = &["#Version"];
+const DROPPABLE_GROUP_COLUMNS: &[&str] = &["Version"];
 
 const NAME_SERVER_COLUMNS: &[Column<NameServer>] = &[
-    ("#Name Server", "addr", |server| plain_cell(&*server.addr)),
-    ("#Health", "reached", |server| health_cell(&server.state)),
+    ("Name Server", "addr", |server| plain_cell(&*server.addr)),
+    ("Health", "reached", |server| health_cell(&server.state)),
     ("", "error", |server| plain_cell(server.state.reason())),
 ];
 
 const FILTER_SERVER_COLUMNS: &[Column<FilterServerState>] = &[
-    ("#Filter Server", "addr", |row| {
-        plain_cell(row.addr.as_str())
-    }),
-    ("#Health", "reached", |row| health_cell(&row.state)),
+    ("Filter Server", "addr", |row| plain_cell(row.addr.as_str())),
+    ("Health", "reached", |row| health_cell(&row.state)),
     ("", "error", |row| plain_cell(row.state.reason())),
-    ("#Broker", "", |row| {
+    ("Broker", "", |row| {
         plain_cell(
             row.stats
                 .as_ref()
                 .and_then(|stats| stats.broker_name.as_deref()),
         )
     }),
-    ("#Filters", "filters", |row| {
+    ("Filters", "filters", |row| {
         plain_cell(row.stats.as_ref().map(|stats| stats.filters.len()))
     }),
-    ("#Instances", "", |row| {
+    ("Instances", "", |row| {
         plain_cell(row.stats.as_ref().map(|stats| stats.instances))
     }),
-    ("#Memory", "", |row| {
+    ("Memory", "", |row| {
         plain_cell(row.stats.as_ref().map(|stats| size(stats.instance_memory)))
     }),
 ];
 
 const PROXY_COLUMNS: &[Column<ProxyState>] = &[
-    ("#Proxy", "addr", |row| plain_cell(&*row.report.addr)),
-    ("#Health", "health", |row| {
+    ("Proxy", "addr", |row| plain_cell(&*row.report.addr)),
+    ("Health", "health", |row| {
         plain_cell(row.health_label()).colour_row(row.state.colour())
     }),
     ("", "error", |row| plain_cell(row.state.reason())),
-    ("#Version", "version", |row| {
-        plain_cell(&*row.report.version)
-    }),
-    ("#Connections", "connections", |row| {
+    ("Version", "version", |row| plain_cell(&*row.report.version)),
+    ("Connections", "connections", |row| {
         plain_cell(row.report.connections)
     }),
-    ("#Clients", "clients", |row| plain_cell(row.report.clients)),
+    ("Clients", "clients", |row| plain_cell(row.report.clients)),
 ];
 
 fn health_cell(state: &Health) -> Cell {
@@ -238,18 +226,9 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
             .iter()
             .filter_map(|broker| Some((&broker.state, broker.notice()?))),
     );
-    // Servers that report a problem go to `problems`. Servers whose state could not be read go to `failures`, which
-    // make the report incomplete.
-    let (mut problems, failures): (Vec<_>, Vec<_>) =
-        notices.partition(|(state, _)| matches!(state, Health::Reported(_)));
-    // A proxy that is down goes to `problems`: its state comes from the name servers, so no data is missing.
-    problems.extend(proxies.iter().filter_map(|proxy| {
-        Some((
-            &proxy.state,
-            format!("proxy {}: {}", proxy.report.addr, proxy.state.reason()?),
-        ))
-    }));
-    let mut failures: Vec<String> = failures.into_iter().map(|(_, text)| text).collect();
+    // Servers whose state could not be read make the report incomplete. The problems that they report are findings.
+    let unread = notices.filter(|(state, _)| !matches!(state, Health::Reported(_)));
+    let mut failures = Vec::from_iter(unread.map(|(_, text)| text));
     let (mut groups, unanswered) = groups_by_lag(cx).await?;
     groups.truncate(args.count);
     failures.extend(unanswered);
@@ -260,51 +239,41 @@ async fn status(cx: &Context, args: &StatusArgs) -> Outcome {
         "proxies": json_rows(proxies, PROXY_COLUMNS),
         "groups": json_rows(&groups, GROUP_COLUMNS),
     });
-    let mut report = server_tables(&state, &brokers);
+    let mut report = server_tables(&state);
     if !groups.is_empty() {
         report = report
             .line("")
-            .screen_columns(&groups, &group_columns(), DROPPABLE_GROUP_COLUMNS);
+            .screen_columns(&groups, GROUP_COLUMNS, DROPPABLE_GROUP_COLUMNS);
     }
-    let problem_lines = if dialect::is_plain_mode() {
-        Vec::from_iter(
-            server_findings(&state)
-                .iter()
-                .map(|found| format!("{}: {}", found.subject, found.reason)),
-        )
-    } else {
-        Vec::from_iter(problems.into_iter().map(|(_, text)| text))
-    };
+    let findings = server_findings(&state).into_iter();
+    let problem_lines =
+        Vec::from_iter(findings.map(|found| format!("{}: {}", found.subject, found.reason)));
     if !problem_lines.is_empty() {
         report = report.line("").lines(problem_lines);
     }
     Ok(node_table::with_json_fields(report.with_json(json), &state).with_failures(failures))
 }
 
-fn server_tables(state: &ClusterState, brokers: &[BrokerState]) -> Report {
-    // A node runs all roles, so for a cluster of nodes, plain mode omits the tables of name servers and filter servers.
-    let shows_role_tables = !dialect::is_plain_mode() || state.layout != Layout::Nodes;
-    let mut report = match dialect::is_plain_mode() {
-        true if shows_role_tables => node_table::text_report(state)
+fn server_tables(state: &ClusterState) -> Report {
+    // A node runs all roles, so a cluster of nodes needs no tables of name servers and filter servers.
+    let shows_role_tables = state.layout != Layout::Nodes;
+    let mut report = node_table::text_report(state);
+    if shows_role_tables {
+        report = report
             .line("")
-            .columns(&state.name_servers, NAME_SERVER_COLUMNS),
-        true => node_table::text_report(state),
-        false => Report::default()
-            .columns(&state.name_servers, NAME_SERVER_COLUMNS)
-            .line("")
-            .screen_columns(brokers, &broker_columns(brokers), DROPPABLE_BROKER_COLUMNS),
-    };
+            .columns(&state.name_servers, NAME_SERVER_COLUMNS);
+    }
     if shows_role_tables && !state.filter_servers.is_empty() {
         report = report.line("").screen_columns(
             &state.filter_servers,
             FILTER_SERVER_COLUMNS,
-            &["#Memory"],
+            &["Memory"],
         );
     }
     if !state.proxies.is_empty() {
         report = report
             .line("")
-            .screen_columns(&state.proxies, PROXY_COLUMNS, &["#Version"]);
+            .screen_columns(&state.proxies, PROXY_COLUMNS, &["Version"]);
     }
     report
 }
@@ -345,11 +314,6 @@ async fn top_screen(cx: &Context, args: &TopArgs) -> Outcome {
     let (incoming, outgoing) = (total_rate("putTps"), total_rate("getTransferedTps"));
     let total_lag: i64 = groups.iter().map(|group| group.lag_messages).sum();
     groups.truncate(args.count);
-    let lag_label = if dialect::is_plain_mode() {
-        "lag"
-    } else {
-        "behind"
-    };
     let now = text::now_ms();
     let json = json!({
         "time": now, "inTps": incoming, "outTps": outgoing,
@@ -364,7 +328,7 @@ async fn top_screen(cx: &Context, args: &TopArgs) -> Outcome {
         .coloured_line(
             Colour::Bold,
             format!(
-                "{}  in {incoming:.1}/s  out {outgoing:.1}/s  {lag_label} {total_lag}",
+                "{}  in {incoming:.1}/s  out {outgoing:.1}/s  lag {total_lag}",
                 text::time_or_na(now)
             ),
         )
@@ -374,7 +338,13 @@ async fn top_screen(cx: &Context, args: &TopArgs) -> Outcome {
             DROPPABLE_BROKER_COLUMNS,
         )
         .line("")
-        .screen_columns(&groups, &group_columns(), DROPPABLE_GROUP_COLUMNS)
+        .screen_columns(&groups, GROUP_COLUMNS, DROPPABLE_GROUP_COLUMNS)
         .with_failures(unreachable.collect::<Vec<_>>())
         .with_failures(failures))
+}
+
+/// The table of a set's members in `broker describe`.
+pub(crate) fn members_table(members: &[BrokerState]) -> Report {
+    let json = json_rows(members, BROKER_COLUMNS);
+    Report::new(json).screen_columns(members, BROKER_COLUMNS, DROPPABLE_BROKER_COLUMNS)
 }

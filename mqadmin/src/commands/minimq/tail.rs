@@ -1,4 +1,4 @@
-//! `mqadmin tail`: long-polls all queues of a topic and prints messages as they arrive, filtered by tags, expressions
+//! `mqadmin topic tail`: long-polls all queues of a topic and prints messages as they arrive, filtered by tags, expressions
 //! or a WebAssembly module. It commits no offsets.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,6 @@ use super::last_messages::newest;
 use super::wasm::{LocalFilter, read_module};
 use crate::commands::shared::formats::{message_json, message_line};
 use crate::connection::context::Context;
-use crate::dialect;
 use crate::failure::Failure;
 use crate::options::period::Period;
 use crate::options::values::{integer, within};
@@ -27,13 +26,13 @@ const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_QUEUES: usize = 4096;
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[CommandSpec {
-    name: "tail",
+pub(crate) const TAIL: CommandSpec = CommandSpec {
+    name: "topic tail",
     about: "Print a topic's messages as they arrive, without committing offsets",
-    example: "tail Orders --sql \"price > 10\"",
+    example: "topic tail Orders --sql \"price > 10\"",
     confirmation: None,
     run: &Run::in_mode(Mode::Endless("--max"), tail),
-}];
+};
 
 #[derive(Args)]
 struct TailArgs {
@@ -44,7 +43,7 @@ struct TailArgs {
     /// Filters the messages locally with this WebAssembly module
     #[arg(long)]
     wasm: Option<String>,
-    /// Begins with the newest N messages that match; in a pipe, with the last N of each queue
+    /// Begins with the newest N messages that match
     #[arg(long, default_value = "0", value_parser = within::<i64>(0..=i64::from(i32::MAX)))]
     last: i64,
     /// Stops after this many messages
@@ -139,21 +138,19 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     let ends = cx
         .map_concurrently(&route.readable, |queue| cx.admin.max_offset(queue))
         .await;
-    // `--last N`: on a terminal, search for the newest N matches of the whole topic and print them first. In a pipe,
-    // start N messages before the end of each queue.
-    let (mut batch, mut rewind) = (Vec::new(), args.last);
-    if dialect::is_plain_mode() && args.last > 0 {
+    let mut batch = Vec::new();
+    if args.last > 0 {
         let found = newest(cx, topic, &selection, args.last as usize).await?;
         for error in &found.errors {
-            warn(&format!("mqadmin tail: {error}"));
+            warn(&format!("mqadmin topic tail: {error}"));
         }
-        (batch, rewind) = (found.matches, 0);
+        batch = found.matches;
         // The search returns the newest match first.
         batch.reverse();
     }
     let mut pulls = FuturesUnordered::new();
     for (queue, end) in route.readable.iter().zip(ends) {
-        let from = (end? - rewind).max(0);
+        let from = end?;
         // Drop the matches at offset `from` or later. The first pull returns them too, so they would be printed twice.
         batch.retain(|message| message.queue() != queue || message.queue_offset() < from);
         pulls.push(pull(cx, queue.clone(), from, expression));
@@ -166,7 +163,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
     }
     loop {
         if let Some(warning) = selection.take_warning() {
-            warn(&format!("mqadmin tail: {warning}"));
+            warn(&format!("mqadmin topic tail: {warning}"));
         }
         for message in batch {
             if let Some(filter) = &mut wasm_filter {
@@ -174,7 +171,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
                     Ok(true) => {}
                     Ok(false) => continue,
                     Err(error) => {
-                        warn(&format!("mqadmin tail: {}: {error}", message.id()));
+                        warn(&format!("mqadmin topic tail: {}: {error}", message.id()));
                         continue;
                     }
                 }
@@ -193,7 +190,7 @@ async fn tail(cx: &Context, args: &TailArgs) -> Outcome {
             Some(error) => {
                 let text = error.to_string();
                 if failing.insert(queue.clone(), text.clone()).is_none() {
-                    warn(&format!("mqadmin tail: {queue}: {text}"));
+                    warn(&format!("mqadmin topic tail: {queue}: {text}"));
                 }
             }
             None => {

@@ -1,4 +1,4 @@
-//! `timerList` and `timerRecall`: list and cancel timed messages.
+//! `timer list` and `timer recall`: list and cancel timed messages.
 
 use clap::Args;
 use minimq_protocol::body::WaitingMessage;
@@ -11,28 +11,11 @@ use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::timers::fetch_timed_messages;
-use crate::syntax::command::{CommandSpec, Outcome, Run};
+use crate::syntax::command::Outcome;
 
 const MAX_LISTED: usize = 100_000;
 /// Maximum number of messages that one command recalls by key.
 const MAX_RECALLED: usize = 1000;
-
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "timerList",
-        about: "List a topic's waiting timed messages, earliest due first",
-        example: "timerList -t Orders -k order-17",
-        confirmation: None,
-        run: &Run::of(list),
-    },
-    CommandSpec {
-        name: "timerRecall",
-        about: "Take back timed messages, so that they are never delivered",
-        example: "timerRecall -t Orders -k order-17",
-        confirmation: Some("keeps the messages from ever being delivered"),
-        run: &Run::of(recall),
-    },
-];
 
 #[derive(Args)]
 pub(crate) struct TimerListArgs {
@@ -61,21 +44,21 @@ pub(crate) struct TimerRecallArgs {
 }
 
 const COLUMNS: &[Column<WaitingMessage>] = &[
-    ("#Due", "due", |message| {
+    ("Due", "due", |message| {
         formatted_cell(message.due_timestamp, text::time(message.due_timestamp))
     }),
-    ("#Broker", "broker", |message| {
+    ("Broker", "broker", |message| {
         plain_cell(message.broker_name.as_str())
     }),
-    ("#QID", "queueId", |message| plain_cell(message.queue_id)),
-    ("#Message ID", "id", |message| {
+    ("Queue", "queueId", |message| plain_cell(message.queue_id)),
+    ("Message ID", "id", |message| {
         plain_cell(message.id.as_str())
     }),
-    ("#OffsetID", "offsetId", |message| {
+    ("Broker's ID", "offsetId", |message| {
         plain_cell(message.offset_id.as_str())
     }),
-    ("#Tags", "tags", |message| plain_cell(message.tags.as_str())),
-    ("#Keys", "keys", |message| {
+    ("Tags", "tags", |message| plain_cell(message.tags.as_str())),
+    ("Keys", "keys", |message| {
         formatted_cell(
             Vec::from_iter(message.keys.split_whitespace()),
             &message.keys,

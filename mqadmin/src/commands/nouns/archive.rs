@@ -4,13 +4,14 @@ use clap::Args;
 
 use super::{Noun, Verb, positional};
 use crate::commands::minimq::retention::{ArchivesArgs, status};
+use crate::commands::minimq::{archive_files, retention};
 use crate::syntax::command::{CommandSpec, Run};
 
 pub(super) const NOUN: Noun = Noun {
     name: "archive",
     synonyms: &["archives"],
     verbs: &[
-        Verb::Alias("list", "archiveList"),
+        Verb::Command(archive_files::LIST),
         Verb::Command(CommandSpec {
             name: "archive describe",
             about: "Show how far back each topic has messages, and whether archiving works",
@@ -18,12 +19,12 @@ pub(super) const NOUN: Noun = Noun {
             confirmation: None,
             run: &Run::of(async |cx, args: &DescribeArgs| status(cx, &args.flat).await),
         }),
-        Verb::Alias("verify", "archiveVerify"),
-        Verb::Alias("export", "archiveExport"),
-        Verb::Alias("recover", "archiveRecover"),
-        Verb::Alias("adopt", "archiveAdopt"),
-        Verb::Alias("orphans", "archiveOrphans"),
-        Verb::Alias("clean", "archiveClean"),
+        Verb::Command(retention::VERIFY),
+        Verb::Command(archive_files::EXPORT),
+        Verb::Command(retention::RECOVER),
+        Verb::Command(retention::ADOPT),
+        Verb::Command(retention::ORPHANS),
+        Verb::Command(retention::CLEAN),
     ],
 };
 

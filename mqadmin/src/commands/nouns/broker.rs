@@ -4,10 +4,9 @@ use clap::Args;
 use serde_json::json;
 
 use super::broker_keys::{self, KeyListing};
-use super::scaling;
 use super::settings::Setting;
-use super::{Noun, Verb, describe_report, positional};
-use crate::commands::rocketmq::brokers::members_table;
+use super::{Noun, Verb, describe_report, positional, scaling};
+use crate::commands::minimq::status::members_table;
 use crate::commands::rocketmq::election::{ElectMasterArgs, elect};
 use crate::connection::context::Context;
 use crate::connection::target::Target;
@@ -18,7 +17,7 @@ pub(super) const NOUN: Noun = Noun {
     name: "broker",
     synonyms: &["brokers", "server"],
     verbs: &[
-        Verb::Alias("list", "clusterList"),
+        Verb::Stock("list", "clusterList"),
         Verb::Command(CommandSpec {
             name: "broker describe",
             about: "Show a broker's settings, its set's health, and the messages left there",
@@ -42,8 +41,8 @@ pub(super) const NOUN: Noun = Noun {
             confirmation: Some("changes which broker takes the messages"),
             run: &Run::of(async |cx, args: &ElectArgs| elect(cx, &args.flat).await),
         }),
-        Verb::Alias("replicas", "haStatus"),
-        Verb::Alias("elections", "getSyncStateSet"),
+        Verb::Stock("replicas", "haStatus"),
+        Verb::Stock("elections", "getSyncStateSet"),
         Verb::Command(scaling::DRAIN),
         Verb::Command(scaling::RESUME),
         Verb::Command(scaling::RETIRE),
@@ -97,7 +96,7 @@ impl BrokerArgs {
 }
 
 async fn describe(cx: &Context, args: &DescribeArgs) -> Outcome {
-    let listing = match args.changed || cx.is_on_terminal() && !args.all {
+    let listing = match args.changed || cx.writes_for_people() && !args.all {
         true => KeyListing::Changed,
         false => KeyListing::All,
     };
@@ -123,7 +122,6 @@ async fn describe(cx: &Context, args: &DescribeArgs) -> Outcome {
         states => format!("Broker {}: {states}.", args.broker),
     };
     Ok(describe_report(
-        cx,
         json!({ "broker": args.broker, "origins": origins.unwrap_or_default() }),
         summary,
         settings,

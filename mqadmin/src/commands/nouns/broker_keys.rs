@@ -64,9 +64,9 @@ pub(super) async fn describe(
             .columns(
                 &Vec::from_iter(origins.iter().map(row)),
                 &[
-                    ("#Key", "key", |[key, _, _]| plain_cell(&**key)),
-                    ("#Value", "value", |[_, value, _]| plain_cell(&**value)),
-                    ("#From", "from", |[_, _, origin]| plain_cell(&**origin)),
+                    ("Key", "key", |[key, _, _]| plain_cell(&**key)),
+                    ("Value", "value", |[_, value, _]| plain_cell(&**value)),
+                    ("From", "from", |[_, _, origin]| plain_cell(&**origin)),
                 ],
             )
             .line("The other keys have their defaults; --all lists them.")

@@ -2,9 +2,9 @@
 
 use clap::Args;
 
-use super::cluster_catalog;
 use super::settings::Setting;
-use super::{Noun, Verb, broker_keys};
+use super::{Noun, Verb, broker_keys, cluster_catalog};
+use crate::commands::minimq::{cluster_wait, diagnosis, status};
 use crate::connection::context::Context;
 use crate::connection::target::Target;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
@@ -13,9 +13,9 @@ pub(super) const NOUN: Noun = Noun {
     name: "cluster",
     synonyms: &["clusters"],
     verbs: &[
-        Verb::Alias("list", "clusterList"),
-        Verb::Alias("describe", "status"),
-        Verb::Alias("health", "clusterDiagnose"),
+        Verb::Stock("list", "clusterList"),
+        Verb::Command(status::DESCRIBE),
+        Verb::Command(diagnosis::HEALTH),
         Verb::Command(super::cluster_clients::CLIENTS),
         Verb::Command(CommandSpec {
             name: "cluster alter",
@@ -24,7 +24,7 @@ pub(super) const NOUN: Noun = Noun {
             confirmation: None,
             run: &Run::of(alter),
         }),
-        Verb::Alias("wait", "clusterWait"),
+        Verb::Command(cluster_wait::WAIT),
         Verb::Command(cluster_catalog::INIT),
         Verb::Command(cluster_catalog::JOIN),
         Verb::Command(cluster_catalog::STATUS),

@@ -166,13 +166,22 @@ fn merge_report(
 }
 
 const SET_COLUMNS: &[Column<SetStatus>] = &[
-    ("#Set", "set", |set| plain_cell(&*set.name)),
-    ("#State", "state", |set| {
+    ("Set", "set", |set| plain_cell(&*set.name)),
+    ("State", "state", |set| {
         plain_cell(set.state.map(SetState::as_str))
     }),
-    ("#Standing", "standing", |set| plain_cell(set.membership())),
-    ("#Revision", "revision", |set| plain_cell(set.revision())),
-    ("#Problems", "problems", |set| {
+    ("Catalog", "standing", |set| {
+        let words = match set.membership() {
+            "member" => "follows it",
+            "noCatalog" => "has none",
+            "catchingUp" => "catching up",
+            "outside" => "must join",
+            other => other,
+        };
+        formatted_cell(set.membership(), words)
+    }),
+    ("Revision", "revision", |set| plain_cell(set.revision())),
+    ("Problems", "problems", |set| {
         let problems = set.problems();
         formatted_cell(problems.clone(), problems.join("; "))
             .colour_row_if(!problems.is_empty(), Colour::Red)

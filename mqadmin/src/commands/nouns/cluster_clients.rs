@@ -3,6 +3,7 @@
 use clap::Args;
 
 use crate::connection::context::Context;
+use crate::dialect;
 use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::queries::clients::{ClientSummary, connected, group_list};
@@ -24,25 +25,27 @@ struct ClientsArgs {
 }
 
 const COLUMNS: &[Column<ClientSummary>] = &[
-    ("#User", "user", |client| {
+    ("User", "user", |client| {
         formatted_cell(
             client.user.as_deref(),
             client.user.as_deref().unwrap_or("-").to_owned(),
         )
     }),
-    ("#Host", "host", |client| plain_cell(&*client.host)),
-    ("#Client", "clientId", |client| plain_cell(&*client.id)),
-    ("#Language", "language", |client| {
-        plain_cell(&*client.language)
+    ("Host", "host", |client| plain_cell(&*client.host)),
+    ("Client", "clientId", |client| plain_cell(&*client.id)),
+    ("Language", "language", |client| {
+        formatted_cell(&*client.language, client.language.to_lowercase())
     }),
-    ("#Version", "version", |client| plain_cell(&*client.version)),
-    ("#Produces As", "producerGroups", |client| {
+    ("Version", "version", |client| {
+        formatted_cell(&*client.version, dialect::version(&client.version))
+    }),
+    ("Produces As", "producerGroups", |client| {
         formatted_cell(
             Vec::from_iter(client.producer_groups.clone()),
             group_list(&client.producer_groups),
         )
     }),
-    ("#Consumes As", "consumerGroups", |client| {
+    ("Consumes As", "consumerGroups", |client| {
         formatted_cell(
             Vec::from_iter(client.consumer_groups.clone()),
             group_list(&client.consumer_groups),

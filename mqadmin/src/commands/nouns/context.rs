@@ -92,11 +92,11 @@ struct ContextRow {
 }
 
 const COLUMNS: &[Column<ContextRow>] = &[
-    ("#Context", "name", |row| plain_cell(&*row.saved.name)),
-    ("#Name Servers", "nameServers", |row| {
+    ("Context", "name", |row| plain_cell(&*row.saved.name)),
+    ("Name Servers", "nameServers", |row| {
         plain_cell(&*row.saved.name_servers)
     }),
-    ("#Account", "accessKey", |row| {
+    ("Account", "accessKey", |row| {
         plain_cell(
             row.saved
                 .account
@@ -104,8 +104,8 @@ const COLUMNS: &[Column<ContextRow>] = &[
                 .map(|account| &*account.access_key),
         )
     }),
-    ("#TLS", "tls", |row| plain_cell(!row.saved.tls.is_empty())),
-    ("#In Use", "current", |row| {
+    ("TLS", "tls", |row| plain_cell(!row.saved.tls.is_empty())),
+    ("In Use", "current", |row| {
         formatted_cell(row.is_current, if row.is_current { "*" } else { "" })
     }),
 ];

@@ -9,7 +9,7 @@ use crate::syntax::command::{CommandSpec, Run};
 
 pub(super) const NOUN: Noun = Noun {
     name: "dlq",
-    synonyms: &["dead-letters", "dead-letter", "deadletters"],
+    synonyms: &["dead-letters", "dead-letter", "deadletters", "deadletter"],
     verbs: &[
         Verb::Command(CommandSpec {
             name: "dlq list",

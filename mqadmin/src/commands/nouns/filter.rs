@@ -5,6 +5,7 @@ use serde_json::json;
 
 use super::{Noun, Verb};
 use crate::commands::minimq::filter_deploy::{attachments_table, versions_table};
+use crate::commands::minimq::{filter_deploy, filter_new, filter_servers, filter_test};
 use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
 use crate::failure::Failure;
@@ -16,8 +17,8 @@ pub(super) const NOUN: Noun = Noun {
     name: "filter",
     synonyms: &["filters"],
     verbs: &[
-        Verb::Alias("list", "filterList"),
-        Verb::Alias("versions", "filterVersions"),
+        Verb::Command(filter_servers::LIST),
+        Verb::Command(filter_deploy::VERSIONS),
         Verb::Command(CommandSpec {
             name: "filter describe",
             about: "Show the versions of a deployed filter, and the groups that use it",
@@ -25,12 +26,12 @@ pub(super) const NOUN: Noun = Noun {
             confirmation: None,
             run: &Run::of(describe),
         }),
-        Verb::Alias("deploy", "filterDeploy"),
-        Verb::Alias("attach", "filterAttach"),
-        Verb::Alias("detach", "filterDetach"),
-        Verb::Alias("delete", "filterDelete"),
-        Verb::Alias("new", "filterNew"),
-        Verb::Alias("test", "filterTest"),
+        Verb::Command(filter_deploy::DEPLOY),
+        Verb::Command(filter_deploy::ATTACH),
+        Verb::Command(filter_deploy::DETACH),
+        Verb::Command(filter_deploy::DELETE),
+        Verb::Command(filter_new::NEW),
+        Verb::Command(filter_test::TEST),
     ],
 };
 

@@ -8,18 +8,18 @@ use super::differences::with_value_diff;
 use super::settings::{self, Changes, Setting};
 use super::{Noun, Verb, describe_report, group_queues, optional_cluster};
 use crate::commands::minimq::filter_deploy::attachments_table;
+use crate::commands::minimq::listing;
 use crate::commands::rocketmq::offsets;
 use crate::commands::rocketmq::progress::{ConsumerProgressArgs, progress};
 use crate::commands::shared::lag_columns::lag_details;
 use crate::connection::context::Context;
 use crate::connection::target::Target;
-use crate::dialect;
 use crate::failure::{Failure, FailureKind};
 use crate::operations::groups::{GroupUpdate, parse_retries, parse_retry_policy};
 use crate::operations::offsets::{NewOffsets, Reset};
 use crate::options::times::Moment;
 use crate::options::values::{boolean, integer, within};
-use crate::output::columns::{Column, plain_cell};
+use crate::output::columns::{Column, formatted_cell, plain_cell};
 use crate::output::report::Report;
 use crate::output::text;
 use crate::queries::by_set::{BrokerSetSettings, Kind};
@@ -33,7 +33,7 @@ pub(super) const NOUN: Noun = Noun {
     name: "group",
     synonyms: &["groups", "consumer", "consumer-group"],
     verbs: &[
-        Verb::Alias("list", "groupList"),
+        Verb::Command(listing::LIST),
         Verb::Command(CommandSpec {
             name: "group describe",
             about: "Show a consumer group's settings, members and lag",
@@ -241,10 +241,9 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
         .masters_or_all(cx)
         .await?;
     let attached = attachments_of(cx, group).await;
-    // A filter can be attached to a group that does not exist. In plain mode, the command then shows the filter.
-    // Otherwise it fails, because scripts use its exit status to test whether a group exists.
+    // A filter can be attached to a group that does not exist. The command then shows the filter.
     let has_filter = attached.as_ref().is_ok_and(|filters| !filters.is_empty());
-    let found = if has_filter && dialect::is_plain_mode() {
+    let found = if has_filter {
         Kind::Group.settings(cx, group, &masters).await?
     } else {
         Kind::Group.required_settings(cx, group, &masters).await?
@@ -274,14 +273,14 @@ async fn describe(cx: &Context, DescribeArgs { group, cluster }: &DescribeArgs) 
         Err(failure) => Report::failed(failure),
     };
     let sections = vec![
-        ("topics", topics_section(cx, &lag)),
+        ("topics", topics_section(&lag)),
         ("members", members),
         ("filters", filters),
         ("progress", progress),
     ];
     let settings = settings::table(&found.sets);
     Ok(
-        describe_report(cx, json!({ "group": group }), summary, settings, sections)
+        describe_report(json!({ "group": group }), summary, settings, sections)
             .with_failures(found.failures),
     )
 }
@@ -310,16 +309,15 @@ fn summary_line(
     format!("Group {group} {state}. {}", lag.total.sentence())
 }
 
-fn topics_section(cx: &Context, group: &GroupLag) -> Report {
+fn topics_section(group: &GroupLag) -> Report {
     let rows = Vec::from_iter(&group.topics);
     let mut columns: Vec<Column<(&String, &Lag)>> = vec![
-        ("#Topic", "topic", |(topic, _)| plain_cell(topic.as_str())),
-        ("#Lag", "lag", |(_, lag)| plain_cell(lag.messages)),
+        ("Topic", "topic", |(topic, _)| plain_cell(topic.as_str())),
+        ("Lag", "lag", |(_, lag)| plain_cell(lag.messages)),
     ];
-    let show_in_text = true;
-    columns.extend(lag_details(show_in_text));
+    columns.extend(lag_details());
     let table = Report::default().columns(&rows, &columns);
-    if cx.is_on_terminal() && !rows.is_empty() {
+    if !rows.is_empty() {
         table
     } else {
         table.without_text()
@@ -338,11 +336,12 @@ async fn members_section(cx: &Context, group: &str) -> Outcome {
     Ok(Report::default().columns(
         &Vec::from_iter(&members.connection_set),
         &[
-            ("#Member", "clientId", |member| {
+            ("Member", "clientId", |member| {
                 plain_cell(&*member.client_id)
             }),
-            ("#Language", "language", |member| {
-                plain_cell(member.language.as_deref())
+            ("Language", "language", |member| {
+                let language = member.language.as_deref();
+                formatted_cell(language, language.unwrap_or_default().to_lowercase())
             }),
         ],
     ))
@@ -364,8 +363,8 @@ async fn seek(cx: &Context, args: &SeekArgs) -> Outcome {
         let report = offsets::report(None, reset.run(cx, &target).await?);
         return Ok(report.with_effect(effect.map(|effect| effect.sentences())));
     }
-    // Only a terminal gets the summary line, which needs the offsets from before the seek.
-    if !cx.is_on_terminal() {
+    // Only text has the summary line, which needs the offsets from before the seek.
+    if !cx.writes_for_people() {
         return Ok(offsets::report(None, reset.run(cx, &target).await?));
     }
     let before = group_stats(cx, &args.group, Some(&topic)).await;

@@ -1,5 +1,4 @@
-//! Commands of the form `NOUN VERB NAME`, such as `topic create Orders`. They call the same functions as the flat
-//! commands.
+//! Commands of the form `NOUN VERB NAME`, such as `topic create Orders`.
 
 mod archive;
 mod broker;
@@ -29,7 +28,6 @@ mod user;
 use clap::{Arg, Args};
 use serde_json::Value;
 
-use crate::connection::context::Context;
 use crate::output::report::Report;
 use crate::syntax::command::CommandSpec;
 
@@ -59,8 +57,8 @@ pub(crate) struct Noun {
 pub(crate) enum Verb {
     /// A command whose name is the noun and the verb.
     Command(CommandSpec),
-    /// A verb, and the flat command that it stands for.
-    Alias(&'static str, &'static str),
+    /// A verb, and the stock command whose function and options it shares.
+    Stock(&'static str, &'static str),
 }
 
 impl Noun {
@@ -84,7 +82,7 @@ impl Verb {
     pub(crate) fn word(&self) -> &'static str {
         match self {
             Self::Command(spec) => spec.name.rsplit(' ').next().unwrap_or_default(),
-            Self::Alias(word, _) => word,
+            Self::Stock(word, _) => word,
         }
     }
 }
@@ -105,25 +103,16 @@ fn optional_cluster(option: Arg) -> Arg {
     option.help("The cluster; needed only if there are several")
 }
 
-/// Assembles the output of a `describe` verb. A terminal gets the summary first and the settings last. Other output has
-/// no summary, and begins with the settings.
+/// Assembles the output of a `describe` verb: the summary first, and the settings last.
 fn describe_report(
-    cx: &Context,
     json: Value,
     summary: String,
     settings: Report,
     mut sections: Vec<(&str, Report)>,
 ) -> Report {
-    let mut report = Report::new(json);
-    if cx.is_on_terminal() {
-        report = report.line(summary);
-        sections.push(("settings", settings));
-    } else {
-        sections.insert(0, ("settings", settings));
-    }
-    sections
-        .into_iter()
-        .fold(report, |report, (name, section)| {
-            report.section(name, section)
-        })
+    sections.push(("settings", settings));
+    sections.into_iter().fold(
+        Report::new(json).line(summary),
+        |report, (name, section)| report.section(name, section),
+    )
 }

@@ -6,6 +6,7 @@ use minimq_protocol::settings::attributes::{CONSUME_RATE, LOG_BYTES, SEND_BYTES,
 use super::differences::with_value_diff;
 use super::settings::{Changes, Setting};
 use super::{Noun, Verb, group, optional_cluster, topic};
+use crate::commands::minimq::quotas;
 use crate::commands::minimq::quotas::{UpdateAccountQuotaArgs, update_account};
 use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
@@ -19,7 +20,7 @@ pub(super) const NOUN: Noun = Noun {
     name: "quota",
     synonyms: &["quotas"],
     verbs: &[
-        Verb::Alias("list", "quotaStatus"),
+        Verb::Command(quotas::LIST),
         Verb::Command(CommandSpec {
             name: "quota set",
             about: "Limit the rate of a topic, group or user at each broker, or the size of a topic",

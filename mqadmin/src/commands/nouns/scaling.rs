@@ -194,11 +194,11 @@ fn moves_table(moves: &[TopicMove]) -> Report {
     let table = Report::default().columns(
         moves,
         &[
-            ("#Topic", "topic", |change| plain_cell(&*change.topic)),
-            ("#With Pause", "withPause", |change| {
+            ("Topic", "topic", |change| plain_cell(&*change.topic)),
+            ("With Pause", "withPause", |change| {
                 plain_cell(change.pauses())
             }),
-            ("#Write Queues", "writeQueues", |change| {
+            ("Write Queues", "writeQueues", |change| {
                 let counts = BTreeMap::from_iter(
                     change
                         .target()
@@ -225,16 +225,14 @@ fn remains_table(items: &[RemainingMessages]) -> Report {
     Report::default().columns(
         items,
         &[
-            ("#Left", "kind", |item| plain_cell(item.kind.as_str())),
-            ("#Messages", "messages", |item| {
-                match item.is_count_unknown {
-                    true => formatted_cell(None::<i64>, "unknown"),
-                    false => plain_cell(item.count),
-                }
+            ("Left", "kind", |item| plain_cell(item.kind.as_str())),
+            ("Messages", "messages", |item| match item.is_count_unknown {
+                true => formatted_cell(None::<i64>, "unknown"),
+                false => plain_cell(item.count),
             }),
-            ("#Topic", "topic", |item| plain_cell(item.topic.clone())),
-            ("#Group", "group", |item| plain_cell(item.group.clone())),
-            ("#Ends", "ends", |item| {
+            ("Topic", "topic", |item| plain_cell(item.topic.clone())),
+            ("Group", "group", |item| plain_cell(item.group.clone())),
+            ("Ends", "ends", |item| {
                 formatted_cell(item.ends_ms, text::time_or_na(item.ends_ms.unwrap_or(0)))
             }),
         ],

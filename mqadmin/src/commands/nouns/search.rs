@@ -82,7 +82,7 @@ async fn search(cx: &Context, args: &SearchArgs) -> Outcome {
         .ok()
         .filter(|found| !found.is_unsupported)
     {
-        Some(found) if cx.is_on_terminal() && args.key.is_some() => {
+        Some(found) if cx.writes_for_people() && args.key.is_some() => {
             Ok(locations_report(found, selection))
         }
         Some(found) => Ok(with_locations(
@@ -94,7 +94,7 @@ async fn search(cx: &Context, args: &SearchArgs) -> Outcome {
             let warning = "timed messages, retries and dead letters could not be searched: see `mqadmin timer list` \
                            and `mqadmin dlq list`";
             let report = search_queues(cx, args, topic, key).await?;
-            Ok(report.with_warnings(cx.is_on_terminal().then(|| warning.to_owned())))
+            Ok(report.with_warnings([warning.to_owned()]))
         }
     }
 }
@@ -262,10 +262,9 @@ async fn search_queues(cx: &Context, args: &SearchArgs, topic: &str, key: &str) 
         .with_failures(failures))
 }
 
-/// One line per group that says whether the group has consumed the message. Scripts get RocketMQ's code for the state,
-/// and a terminal gets plain words.
+/// One line per group that says whether the group has consumed the message.
 async fn track_lines(cx: &Context, message: &Delivery, tracks: &[Track]) -> Vec<String> {
-    let states = if cx.is_on_terminal() {
+    let states = if cx.writes_for_people() {
         group_states(cx, message).await
     } else {
         Vec::new()

@@ -281,20 +281,14 @@ pub(super) fn table(sets: &[BrokerSetSettings]) -> Report {
     Report::default().columns(
         &rows,
         &[
-            ("#Setting", "key", |row| {
+            ("Setting", "key", |row| {
                 plain_cell(row.key).colour_row_if(row.differs, Colour::Yellow)
             }),
-            ("#Value", "value", |row| match row.value.as_deref() {
-                Some(value) if dialect::is_plain_mode() => {
-                    formatted_cell(value, dialect::setting(row.key, value))
-                }
-                // -1 and 0 select the broker's default, so they get no unit.
-                Some(hours) if row.key == RESERVE_TIME && !["-1", "0"].contains(&hours) => {
-                    formatted_cell(hours, format!("{hours}h"))
-                }
-                value => formatted_cell(value, value.unwrap_or("(not set)")),
+            ("Value", "value", |row| match row.value.as_deref() {
+                Some(value) => formatted_cell(value, dialect::setting(row.key, value)),
+                None => formatted_cell(None::<&str>, "(not set)"),
             }),
-            ("#Brokers", "brokers", |row| {
+            ("Brokers", "brokers", |row| {
                 let names = row.brokers.join(",");
                 formatted_cell(
                     row.brokers.clone(),

@@ -9,6 +9,7 @@ use super::differences::with_value_diff;
 use super::settings::{self, Changes, Setting};
 use super::{Noun, Verb, describe_report, optional_cluster, positional, scaling, search};
 use crate::commands::minimq::retention::{PurgeTopicArgs, purge};
+use crate::commands::minimq::{consume, send, tail};
 use crate::commands::shared::lag_columns::lag_details;
 use crate::commands::shared::topic_stats;
 use crate::connection::context::Context;
@@ -31,7 +32,7 @@ pub(super) const NOUN: Noun = Noun {
     name: "topic",
     synonyms: &["topics", "stream"],
     verbs: &[
-        Verb::Alias("list", "topicList"),
+        Verb::Stock("list", "topicList"),
         Verb::Command(topic_stats::TOP),
         Verb::Command(CommandSpec {
             name: "topic describe",
@@ -62,11 +63,11 @@ pub(super) const NOUN: Noun = Noun {
             run: &Run::of(delete),
         }),
         Verb::Command(scaling::RESIZE),
-        Verb::Alias("produce", "send"),
-        Verb::Alias("consume", "consume"),
-        Verb::Alias("tail", "tail"),
+        Verb::Command(send::PRODUCE),
+        Verb::Command(consume::CONSUME),
+        Verb::Command(tail::TAIL),
         Verb::Command(search::SEARCH),
-        Verb::Alias("trace", "queryMsgTraceById"),
+        Verb::Stock("trace", "queryMsgTraceById"),
         Verb::Command(CommandSpec {
             name: "topic purge",
             about: "Remove a topic's messages, and keep its groups and offsets",
@@ -253,7 +254,7 @@ async fn describe(cx: &Context, DescribeArgs { topic, cluster }: &DescribeArgs) 
     let sections = vec![("sets", sizes), ("groups", groups)];
     let settings = settings::table(&found.sets);
     Ok(
-        describe_report(cx, json!({ "topic": topic }), summary, settings, sections)
+        describe_report(json!({ "topic": topic }), summary, settings, sections)
             .with_failures(found.failures),
     )
 }
@@ -307,45 +308,37 @@ async fn sizes_section(cx: &Context, topic: &str, sets: &[BrokerSetSettings]) ->
         let readable = set.values.get("readQueueNums").and_then(Value::as_i64);
         readable.is_some_and(|readable| readable > total.queues as i64)
     });
-    let heading = if dialect::is_plain_mode() {
-        "The column Queues"
-    } else {
-        "#Queues"
-    };
     let notice = omits_queues
-        .then(|| format!("{heading} leaves out empty queues that take no new messages."));
-    let on_terminal = |heading| if cx.is_on_terminal() { heading } else { "" };
+        .then(|| "The column Queues leaves out empty queues that take no new messages.".to_owned());
     let table = Report::default().with_failures(failures).columns(
         &rows,
         &[
-            ("#Broker", "broker", |(set, _)| plain_cell(&*set.broker)),
-            ("#Queues", "queues", |(_, total)| plain_cell(total.queues)),
-            ("#Messages", "messages", |(_, total)| {
+            ("Broker", "broker", |(set, _)| plain_cell(&*set.broker)),
+            ("Queues", "queues", |(_, total)| plain_cell(total.queues)),
+            ("Messages", "messages", |(_, total)| {
                 plain_cell(total.messages)
             }),
-            (on_terminal("#Size"), "estimatedBytes", |(_, total)| {
+            ("Size", "estimatedBytes", |(_, total)| {
                 formatted_cell(total.bytes, total.size_text())
             }),
             ("", "estimatedRemovedBytes", |(_, total)| {
                 plain_cell(total.purged_bytes)
             }),
-            ("#Last Updated", "lastUpdated", |(_, total)| {
+            ("Last Updated", "lastUpdated", |(_, total)| {
                 formatted_cell(total.last_ms, text::time(total.last_ms))
             }),
         ],
     );
-    table
-        .lines(notice)
-        .lines(cx.is_on_terminal().then(|| SIZE_NOTE.to_owned()))
+    table.lines(notice).line(SIZE_NOTE)
 }
 
 async fn groups_section(cx: &Context, topic: &str, masters: &[String]) -> Outcome {
     let (groups, failures) = lag::read(cx, masters, Scope::Topic(topic)).await?;
     let mut columns: Vec<Column<GroupLag>> = vec![
-        ("#Group", "group", |group| plain_cell(&*group.group)),
-        ("#Lag", "lag", |group| plain_cell(group.total.messages)),
+        ("Group", "group", |group| plain_cell(&*group.group)),
+        ("Lag", "lag", |group| plain_cell(group.total.messages)),
     ];
-    columns.extend(lag_details(cx.is_on_terminal()));
+    columns.extend(lag_details());
     Ok(Report::default()
         .with_failures(failures)
         .columns(&groups, &columns))

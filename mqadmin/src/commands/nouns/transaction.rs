@@ -68,22 +68,22 @@ struct Open {
 }
 
 const COLUMNS: &[Column<Open>] = &[
-    ("#Sent", "born", |Open { message, .. }| {
+    ("Sent", "born", |Open { message, .. }| {
         formatted_cell(message.born_timestamp, text::time(message.born_timestamp))
     }),
-    ("#Broker", "broker", |open| {
+    ("Broker", "broker", |open| {
         plain_cell(open.message.broker_name.as_str())
     }),
-    ("#Producer Group", "producerGroup", |open| {
+    ("Producer Group", "producerGroup", |open| {
         plain_cell(open.message.producer_group.as_deref())
     }),
-    ("#Message ID", "id", |open| {
+    ("Message ID", "id", |open| {
         plain_cell(open.message.id.as_str())
     }),
-    ("#OffsetID", "offsetId", |open| {
+    ("Broker's ID", "offsetId", |open| {
         plain_cell(open.message.offset_id.as_str())
     }),
-    ("#Keys", "keys", |Open { message, .. }| {
+    ("Keys", "keys", |Open { message, .. }| {
         formatted_cell(
             Vec::from_iter(message.keys.split_whitespace()),
             &message.keys,

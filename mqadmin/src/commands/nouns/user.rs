@@ -19,7 +19,7 @@ pub(super) const NOUN: Noun = Noun {
     name: "user",
     synonyms: &["users"],
     verbs: &[
-        Verb::Alias("list", "listUser"),
+        Verb::Stock("list", "listUser"),
         Verb::Command(CommandSpec {
             name: "user describe",
             about: "Show a user's type, status and policies",
@@ -58,7 +58,7 @@ pub(super) const NOUN: Noun = Noun {
         }),
         Verb::Command(rights::GRANT),
         Verb::Command(rights::REVOKE),
-        Verb::Alias("check", "aclCheck"),
+        Verb::Command(acl_policies::CHECK),
     ],
 };
 

@@ -1,5 +1,5 @@
 //! The commands for the policies of RocketMQ 5's access control (ACL 2.0), which allow or deny a user's actions on
-//! resources. Names and options match RocketMQ 5.5's mqadmin; `aclCheck` is our addition.
+//! resources. Names and options match RocketMQ 5.5's mqadmin; `user check` is our addition.
 
 use std::collections::BTreeSet;
 
@@ -65,14 +65,15 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             copy_acls(cx, &args.direction, args.subjects.as_ref()).await
         }),
     },
-    CommandSpec {
-        name: "aclCheck",
-        about: "Say whether a user may do something, and by which rule",
-        example: "aclCheck billing Sub Topic:Orders",
-        confirmation: None,
-        run: &Run::of(check),
-    },
 ];
+
+pub(crate) const CHECK: CommandSpec = CommandSpec {
+    name: "user check",
+    about: "Say whether a user may do something, and by which rule",
+    example: "user check billing Sub Topic:Orders",
+    confirmation: None,
+    run: &Run::of(check),
+};
 
 #[derive(Args)]
 #[command(mut_arg("cluster", |arg| arg.help(Target::WITH_SLAVES)))]

@@ -10,7 +10,6 @@ use minimq_protocol::body::MASTER_ID;
 use minimq_protocol::header::MINIMQ_VERSION;
 use serde_json::json;
 
-use crate::commands::minimq::status::{BROKER_COLUMNS, DROPPABLE_BROKER_COLUMNS};
 use crate::commands::shared::formats::key_lines;
 use crate::commands::shared::node_table;
 use crate::commands::shared::repeat::repeat;
@@ -150,19 +149,8 @@ fn total_cell(broker: &BrokerState, kind: &str, from: &str, to: &str) -> Cell {
     plain_cell(total_at(to) - total_at(from))
 }
 
-/// The table of a set's members in `broker describe`. Plain mode omits the lag of the consume queues
-/// (`dispatchBehindBytes`), so that the only lag shown is that of replication.
-pub(crate) fn members_table(members: &[BrokerState]) -> Report {
-    if !dialect::is_plain_mode() {
-        return Report::default().columns(members, BROKER_COLUMNS);
-    }
-    let mut columns = BROKER_COLUMNS.to_vec();
-    columns.retain(|(_, name, _)| *name != "dispatchBehindBytes");
-    Report::default().screen_columns(members, &columns, DROPPABLE_BROKER_COLUMNS)
-}
-
 pub(crate) fn updated_line(addr: &str) -> String {
-    if dialect::is_plain_mode() {
+    if dialect::is_plain() {
         format!("settings changed at {addr}")
     } else {
         format!("update broker config success, {addr}")
@@ -178,8 +166,8 @@ fn unreachable_line(BrokerState { address, stats, .. }: &BrokerState) -> Option<
 }
 
 async fn cluster_table(cx: &Context, args: &ClusterListArgs) -> Outcome {
-    // A terminal also shows the nodes that are down. Scripts get only the registered brokers, as from RocketMQ's tool.
-    if dialect::is_plain_mode() && !args.more_stats {
+    // The text of a verb also has the nodes that are down. RocketMQ's tool lists only the registered brokers.
+    if dialect::is_plain() && cx.writes_for_people() && !args.more_stats {
         let state = ClusterState::read(cx, args.cluster.as_deref()).await?;
         let failures = state
             .nodes()

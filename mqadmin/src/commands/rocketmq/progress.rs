@@ -173,7 +173,7 @@ fn group_report(
         json["received"] = json_rows(received_queues, consume_mode::COLUMNS);
         report = report
             .line("")
-            .line(if dialect::is_plain_mode() {
+            .line(if dialect::is_plain() {
                 "The group receives single messages:"
             } else {
                 "It receives single messages:"
@@ -188,8 +188,8 @@ fn group_report(
             .line("These consumers have the messages in flight:")
             .columns(&recipients, RECIPIENT_COLUMNS);
     }
-    // In plain mode the caller is always `group describe`, which prints the totals itself.
-    if dialect::is_plain_mode() {
+    // With plain wording the caller is always `group describe`, which prints the totals itself.
+    if dialect::is_plain() {
         return report.with_json(json);
     }
     report
@@ -280,8 +280,7 @@ async fn progress_of_all(cx: &Context, args: &ConsumerProgressArgs) -> Outcome {
             plain_cell(row.lag_messages)
         }),
     ];
-    let show_in_text = false;
-    columns.extend(lag_details(show_in_text));
+    columns.extend(lag_details().map(|(_, key, cell)| ("", key, cell)));
     Ok(Report::default()
         .columns(&groups, &columns)
         .with_failures(failures))

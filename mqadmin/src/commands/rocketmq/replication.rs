@@ -99,7 +99,7 @@ async fn sync_state_sets(cx: &Context, args: &GetSyncStateSetArgs) -> Outcome {
     }
     let report = match sets.is_empty() {
         true => Report::default().line("No broker has reported to the name servers."),
-        false if dialect::is_plain_mode() => replica_tables::elections(sets.values()),
+        false if dialect::is_plain() => replica_tables::elections(sets.values()),
         false => sets.iter().fold(Report::default(), |report, (name, set)| {
             add_sync_state_set(report, name, set)
         }),
@@ -166,7 +166,7 @@ async fn ha_status(cx: &Context, args: &HaStatusArgs) -> Outcome {
             Err(error) => failures.push(cx.reach.describe(addr, &error.into())),
         }
     }
-    let report = if dialect::is_plain_mode() {
+    let report = if dialect::is_plain() {
         replica_tables::replicas(&states)
     } else {
         rocketmq_style_report(&states)

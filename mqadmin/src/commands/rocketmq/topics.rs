@@ -12,6 +12,7 @@ use crate::commands::shared::topic_stats::list_topics;
 use crate::connection::context::Context;
 use crate::connection::reachability::Needs;
 use crate::connection::target::{SetFilter, Target};
+use crate::dialect;
 use crate::failure::Failure;
 use crate::operations::catalog::topics::PlacedTopic;
 use crate::operations::order_config::check_queues;
@@ -448,11 +449,11 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
     // Every master registers some topics, so an empty list may only mean that none has registered yet.
     if topics.is_empty() {
         cx.record_all_unreached_sets(Needs::Master).await?;
-    } else if cx.reach.expects_brokers.get() {
+    } else if dialect::is_plain() {
         cx.record_all_unreached_sets(Needs::AnyMember).await?;
     }
     topics.sort();
-    let includes_system_topics = args.all || !cx.is_on_terminal();
+    let includes_system_topics = args.all || !cx.writes_for_people();
     // `is_user_topic` needs the brokers, because their names and those of their clusters are topics too.
     let brokers = if includes_system_topics {
         Vec::new()

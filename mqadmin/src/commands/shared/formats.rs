@@ -32,7 +32,7 @@ pub(crate) fn record_json(
     plain_body: &[u8],
 ) -> Value {
     let body = String::from_utf8_lossy(plain_body);
-    // A body that is not UTF-8 is included as hex too, so that `mqadmin send` can recreate the message.
+    // A body that is not UTF-8 is included as hex too, so that `mqadmin topic produce` can recreate the message.
     let is_invalid_utf8 = matches!(body, Cow::Owned(_));
     let hex = is_invalid_utf8.then(|| to_hex(plain_body));
     let properties: BTreeMap<&str, &str> = record.properties().iter().collect();
@@ -146,14 +146,14 @@ impl Charset {
         message: &Delivery,
         with_body: bool,
     ) -> String {
-        if with_body && dialect::is_plain_mode() {
-            self.terminal_line(broker, message)
+        if with_body && dialect::is_plain() {
+            self.plain_line(broker, message)
         } else {
             self.rocketmq_style_line(broker, message, with_body)
         }
     }
 
-    fn terminal_line(self, broker: &str, message: &Delivery) -> String {
+    fn plain_line(self, broker: &str, message: &Delivery) -> String {
         let mut details = Vec::from_iter(message.tag().map(|tag| format!("tag {tag}")));
         details.extend(message.keys().map(|key| format!("key {key}")));
         details.extend([

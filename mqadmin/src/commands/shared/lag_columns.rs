@@ -27,24 +27,21 @@ impl HasLag for (&String, &Lag) {
     }
 }
 
-/// If `show_in_text` is false, the columns appear only in JSON.
-pub(crate) fn lag_details<T: HasLag>(show_in_text: bool) -> [Column<T>; 4] {
-    let columns: [Column<T>; 4] = [
-        ("#Lag Time", "lagMillis", |row| {
+pub(crate) fn lag_details<T: HasLag>() -> [Column<T>; 4] {
+    [
+        ("Lag Time", "lagMillis", |row| {
             let lag = row.lag();
             formatted_cell(lag.oldest_age_ms(), lag.oldest_age_text())
                 .colour_row_if(lag.is_late(LATE_AFTER), Colour::Yellow)
         }),
-        ("#Trend", "trend", |row| {
+        ("Trend", "trend", |row| {
             plain_cell(row.lag().trend().map(|_| row.lag().trend_text()))
         }),
-        ("#In/s", "inRate", |row| {
+        ("In/s", "inRate", |row| {
             formatted_cell(row.lag().in_rate, row.lag().in_rate_text())
         }),
-        ("#Out/s", "outRate", |row| {
+        ("Out/s", "outRate", |row| {
             formatted_cell(row.lag().out_rate, row.lag().out_rate_text())
         }),
-    ];
-    columns
-        .map(|(heading, json_key, cell)| (if show_in_text { heading } else { "" }, json_key, cell))
+    ]
 }

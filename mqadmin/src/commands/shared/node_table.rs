@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::dialect;
 use crate::output::columns::{Cell, Column, formatted_cell, json_rows, plain_cell};
 use crate::output::report::{Colour, Report};
 use crate::queries::cluster::{ClusterState, Layout, Node};
@@ -12,45 +13,47 @@ fn cell_or_dash(value: impl Into<Value>, text: Option<String>) -> Cell {
 
 fn columns<'n>(state: &ClusterState) -> Vec<Column<&'n Node>> {
     let (name_heading, set_heading) = match state.layout {
-        Layout::Nodes if state.sets.len() > 1 => ("#Node", "#Set"),
-        Layout::Nodes => ("#Node", ""),
-        Layout::OneProcess | Layout::SeparateRoles => ("#Broker", ""),
+        Layout::Nodes if state.sets.len() > 1 => ("Node", "Set"),
+        Layout::Nodes => ("Node", ""),
+        Layout::OneProcess | Layout::SeparateRoles => ("Broker", ""),
     };
     let has_several_clusters = state.topology.info.cluster_addr_table.len() > 1;
     vec![
         (name_heading, "name", |node| plain_cell(node.name())),
         (
-            if has_several_clusters { "#Cluster" } else { "" },
+            if has_several_clusters { "Cluster" } else { "" },
             "cluster",
             |node| plain_cell(&*node.broker.address.cluster),
         ),
         (set_heading, "broker", |node| {
             plain_cell(&*node.broker.address.broker_name)
         }),
-        ("#Address", "addr", |node| plain_cell(node.addr())),
+        ("Address", "addr", |node| plain_cell(node.addr())),
         ("", "running", |node| plain_cell(node.is_running())),
-        ("#Role", "role", |node| {
+        ("Role", "role", |node| {
             formatted_cell(node.role(), node.role().unwrap_or("-"))
         }),
-        ("#Health", "health", |node| {
+        ("Health", "health", |node| {
             let (label, colour) = node.health();
             plain_cell(label).colour_row(colour)
         }),
         ("", "inSync", |node| plain_cell(node.is_in_sync())),
-        ("#Lag", "lagBytes", |node| {
+        ("Lag", "lagBytes", |node| {
             cell_or_dash(node.broker.lag_bytes, node.lag_text())
         }),
-        ("#Sync Time", "syncMicros", |node| {
+        ("Sync Time", "syncMicros", |node| {
             cell_or_dash(node.fsync_micros(), node.fsync_time_text())
         }),
-        ("#Disk", "diskRatio", |node| {
+        ("Disk", "diskRatio", |node| {
             cell_or_dash(node.disk_usage(), node.disk_text())
         }),
-        ("#In/s", "", |node| node.broker.rate_cell("putTps")),
-        ("#Out/s", "", |node| {
+        ("In/s", "", |node| node.broker.rate_cell("putTps")),
+        ("Out/s", "", |node| {
             node.broker.rate_cell("getTransferedTps")
         }),
-        ("#Version", "", |node| plain_cell(node.version())),
+        ("Version", "", |node| {
+            plain_cell(node.version().map(dialect::version))
+        }),
     ]
 }
 
@@ -63,7 +66,7 @@ pub(crate) fn text_report(state: &ClusterState) -> Report {
     report.line("").screen_columns(
         &nodes,
         &columns(state),
-        &["#Version", "#Out/s", "#In/s", "#Address"],
+        &["Version", "Out/s", "In/s", "Address"],
     )
 }
 

@@ -128,13 +128,13 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
     // A topic can lack stats although all brokers have answered: name servers list all topics, while brokers report
     // only those that the user may see.
     if failures.is_empty() && list.iter().any(|row| row.total.is_none()) {
-        if cx.is_on_terminal() {
+        if cx.writes_for_people() {
             list.retain(|row| row.total.is_some());
         } else {
             failures.push("some topics have no figures: the account may not see them".to_owned());
         }
     }
-    let heading_if_on_terminal = |heading| if cx.is_on_terminal() { heading } else { "" };
+    let heading_if_on_terminal = |heading| if cx.writes_for_people() { heading } else { "" };
     let columns: &[Column<TopicSummary<'_>>] = &[
         ("#Topic", "topic", |row| plain_cell(row.topic)),
         ("#Queues", "queues", |row| {
@@ -161,7 +161,7 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
         }),
     ];
     let report = Report::default().with_failures(failures);
-    if cx.is_on_terminal() {
+    if cx.writes_for_people() {
         let note = (!list.is_empty()).then(|| format!("{SIZE_NOTE} See also `mqadmin topic top`."));
         return Ok(report
             .screen_columns(&list, columns, &["#Last Updated", "#Queues"])

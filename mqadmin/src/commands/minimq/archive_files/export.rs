@@ -1,5 +1,5 @@
-//! Writes the output of `mqadmin archiveExport`: one line of JSON for each archived message.
-//! `mqadmin consume --each json` prints the same format, and `mqadmin send --each json` reads it.
+//! Writes the output of `mqadmin archive export`: one line of JSON for each archived message.
+//! `mqadmin topic consume --each json` prints the same format, and `mqadmin topic produce --each json` reads it.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};

@@ -1,4 +1,4 @@
-//! `archiveList` and `archiveExport`, which read the archive without a broker.
+//! `archive list` and `archive export`, which read the archive without a broker.
 
 mod export;
 mod reading;
@@ -12,27 +12,25 @@ use self::reading::{Archive, BrokerSet};
 use crate::connection::context::Context;
 use crate::options::period::Period;
 use crate::output::columns::{Cell, formatted_cell, plain_cell};
-use crate::syntax::command::{CommandSpec, Outcome, Run};
-
 use crate::output::report::Report;
 use crate::output::text;
+use crate::syntax::command::{CommandSpec, Outcome, Run};
 
-pub(crate) const COMMANDS: &[CommandSpec] = &[
-    CommandSpec {
-        name: "archiveList",
-        about: "List what an archive holds of each topic; needs no broker",
-        example: "archiveList s3://my-bucket/archive",
-        confirmation: None,
-        run: &Run::offline(async |_, args: &ArchiveListArgs| list(args).await),
-    },
-    CommandSpec {
-        name: "archiveExport",
-        about: "Export archived messages as JSON lines that send can read; needs no broker",
-        example: "archiveExport s3://my-bucket/archive -t Orders --file orders.jsonl",
-        confirmation: None,
-        run: &Run::offline(export),
-    },
-];
+pub(crate) const LIST: CommandSpec = CommandSpec {
+    name: "archive list",
+    about: "List what an archive holds of each topic; needs no broker",
+    example: "archive list s3://my-bucket/archive",
+    confirmation: None,
+    run: &Run::offline(async |_, args: &ArchiveListArgs| list(args).await),
+};
+
+pub(crate) const EXPORT: CommandSpec = CommandSpec {
+    name: "archive export",
+    about: "Export archived messages as JSON lines that send can read; needs no broker",
+    example: "archive export s3://my-bucket/archive -t Orders --file orders.jsonl",
+    confirmation: None,
+    run: &Run::offline(export),
+};
 
 #[derive(Args)]
 struct ArchiveListArgs {
@@ -74,24 +72,24 @@ async fn list(args: &ArchiveListArgs) -> Outcome {
     Ok(report.columns(
         &rows,
         &[
-            ("#Cluster", "cluster", |row| plain_cell(&*row.set.cluster)),
-            ("#Broker", "broker", |row| plain_cell(&*row.set.broker)),
-            ("#Topic", "topic", |row| {
+            ("Cluster", "cluster", |row| plain_cell(&*row.set.cluster)),
+            ("Broker", "broker", |row| plain_cell(&*row.set.broker)),
+            ("Topic", "topic", |row| {
                 plain_cell(&*row.summary.folder.topic)
             }),
-            ("#Segments", "segments", |row| {
+            ("Segments", "segments", |row| {
                 plain_cell(row.summary.segments)
             }),
-            ("#Size", "bytes", |row| {
+            ("Size", "bytes", |row| {
                 formatted_cell(row.summary.bytes, text::size(row.summary.bytes))
             }),
-            ("#Messages", "messages", |row| {
+            ("Messages", "messages", |row| {
                 plain_cell(row.summary.messages)
             }),
-            ("#Missing", "missing", |row| plain_cell(row.summary.missing)),
+            ("Missing", "missing", |row| plain_cell(row.summary.missing)),
             ("", "unreadable", |row| plain_cell(row.summary.unreadable)),
-            ("#First", "first", |row| time_cell(row.summary.first_ms)),
-            ("#Last", "last", |row| time_cell(row.summary.last_ms)),
+            ("First", "first", |row| time_cell(row.summary.first_ms)),
+            ("Last", "last", |row| time_cell(row.summary.last_ms)),
         ],
     ))
 }

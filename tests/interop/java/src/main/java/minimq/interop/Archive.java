@@ -72,8 +72,8 @@ final class Archive {
         byte[] noise = new byte[300_000];
         new Random(1).nextBytes(noise);
         for (int i = 0; i < 4; i++) c.producer().send(new Message(other, noise));
-        await("the deletion of the log files", 90, () -> c.mqadmin("archiveStatus -o json -t " + topic).contains("\"localFirst\": null"));
-        prints("archiveVerify -t " + topic, "with " + ARCHIVED + " messages");
+        await("the deletion of the log files", 90, () -> c.mqadmin("archive describe -o json " + topic).contains("\"localFirst\": null"));
+        prints("archive verify -t " + topic, "with " + ARCHIVED + " messages");
     }
 
     private void outage() throws Exception {
@@ -156,11 +156,11 @@ final class Archive {
     }
 
     private void purge() throws Exception {
-        prints("purgeTopic -t " + topic + " --before " + middle, "purged 100 messages");
+        prints("topic purge " + topic + " --before " + middle, "purged 100 messages");
         equal(50L, c.reader().minOffset(queue(1)), "minimum offset");
         equal(ALL - 100, c.readAll(topic).size(), "messages left");
-        prints("purgeTopic -t " + topic, "purged " + (ALL - 100) + " messages");
-        await("the end of the segments", () -> c.mqadmin("archiveStatus -o json -t " + topic).contains("\"segments\": 0"));
-        prints("archiveOrphans -b " + c.brokerName(), " orphan");
+        prints("topic purge " + topic, "purged " + (ALL - 100) + " messages");
+        await("the end of the segments", () -> c.mqadmin("archive describe -o json " + topic).contains("\"segments\": 0"));
+        prints("archive orphans -b " + c.brokerName(), " orphan");
     }
 }

@@ -48,7 +48,7 @@ final class Blocked {
             Pattern remedy = Pattern.compile("`mqadmin (group skip " + group + " .* --queue 0 --offset 1 --dead-letter)`");
             String[] command = {null};
             await("the diagnosis", 60, () -> {
-                Matcher found = remedy.matcher(c.mqadmin("clusterDiagnose --stuck 1"));
+                Matcher found = remedy.matcher(c.mqadmin("cluster health --stuck 1"));
                 return found.find() && (command[0] = found.group(1)) != null;
             });
             String done = c.mqadmin(command[0]);
@@ -57,10 +57,10 @@ final class Blocked {
             String twice = c.mqadmin(command[0]);
             that(twice.contains("nothing was changed"), twice);
             mended.set(true);
-            await("the replay", 60, () -> c.mqadmin("deadLetterReplay -g " + group + " --all").contains("again: 1, left: 0"));
+            await("the replay", 60, () -> c.mqadmin("dlq replay " + group + " --all").contains("again: 1, left: 0"));
             await("the dead letter", 60, () -> consumed.contains("bad"));
             equal(1, Collections.frequency(consumed, "other"), "deliveries in the other queue");
-            String set = c.mqadmin("setQueueOffset -g " + group + " -t " + topic + " -b " + c.brokerName() + " -i 1 --from 1 --to 0");
+            String set = c.mqadmin("group move " + group + " -t " + topic + " -b " + c.brokerName() + " -i 1 --from 1 --to 0");
             that(set.contains("continues at offset 0"), set);
             await("the other queue once more", 60, () -> Collections.frequency(consumed, "other") == 2);
             equal(1, Collections.frequency(consumed, "first"), "deliveries before the blocking message");

@@ -309,8 +309,8 @@ final class Features {
     void deployed() {
         c.check("filter-deployed", () -> {
             String topic = c.topic("Deployed", 4), group = c.name("GDeployed");
-            c.mqadmin("filterDeploy affordable " + c.options.get("limit"));
-            String attached = c.mqadmin("filterAttach affordable -g " + group + " -t " + topic + " --param limit=29");
+            c.mqadmin("filter deploy affordable " + c.options.get("limit"));
+            String attached = c.mqadmin("filter attach affordable -g " + group + " -t " + topic + " --param limit=29");
             that(attached.contains("through affordable@"), attached);
             Inbox inbox = c.push(group, topic, "*");
             for (int i = 99; i >= 0; i--) {
