@@ -13,11 +13,11 @@ use minimq_common::config::{Reading, Value, environment_name};
 use minimq_common::logging::{self, LogConfig, LogFilter};
 use minimq_common::shutdown::Shutdown;
 use minimq_common::{limits, ready};
-use minimq_mqadmin::Console;
+use minimq_ops::setup::Setup;
 use minimq_protocol::gateway::ACCESS_ADDRESS;
 
 use crate::cluster::{CatalogMode, Cluster, ClusterBuilder};
-use crate::console::start_console;
+use crate::console::{Console, start_console};
 use crate::data::Data;
 use crate::key_values::parse_key_value;
 use crate::node::{self, NodeCommand};
@@ -146,6 +146,7 @@ enum Action {
     },
     /// Run mqadmin, for example `minimq admin topic list`.
     #[command(disable_help_flag = true)]
+    #[cfg(feature = "mqadmin")]
     Admin {
         /// A command of mqadmin with its options. Without one, all commands are listed.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -175,6 +176,7 @@ pub fn run() -> ExitCode {
     };
     // `Ok(false)` is a failure that needs no error message.
     let outcome = match options.action {
+        #[cfg(feature = "mqadmin")]
         Some(Action::Admin { words }) => {
             let program = std::iter::once("mqadmin".to_owned());
             return minimq_mqadmin::run(program.chain(words));
@@ -202,6 +204,7 @@ pub fn run() -> ExitCode {
 fn run_by_program_name() -> Option<ExitCode> {
     let program = PathBuf::from(std::env::args_os().next()?);
     Some(match program.file_name()?.to_str()? {
+        #[cfg(feature = "mqadmin")]
         "mqadmin" => minimq_mqadmin::run(std::env::args()),
         "mqbroker" => broker(std::env::args_os()),
         #[cfg(feature = "filters")]
@@ -346,9 +349,10 @@ fn start(options: &Options) -> Result<(), String> {
         }
         let cluster = builder.start().await.map_err(|error| error.to_string())?;
         if let Some(file) = &options.apply {
-            match minimq_mqadmin::apply_file(file, cluster.name_server(), tls.clone(), security.account).await {
+            let setup = Setup { name_servers: cluster.name_server().to_owned(), tls: tls.clone(), account: security.account };
+            match setup.apply_file(file).await {
                 Ok(warnings) => warnings.iter().for_each(|warning| eprintln!("warning: {warning}")),
-                Err(reason) => return cluster.stop_checked().await.and(Err(reason)),
+                Err(failure) => return cluster.stop_checked().await.and(Err(failure.describe())),
             }
         }
         if !options.host.is_loopback() {

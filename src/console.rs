@@ -2,7 +2,23 @@
 
 use std::net::SocketAddr;
 
-use minimq_mqadmin::Console;
+#[cfg(feature = "console")]
+pub(crate) use minimq_console::Console;
+
+/// This build has no console.
+#[cfg(not(feature = "console"))]
+pub(crate) enum Console {}
+
+#[cfg(not(feature = "console"))]
+impl Console {
+    fn start(_: &str, _: SocketAddr, _: Vec<(String, String)>, _: bool) -> Result<Self, String> {
+        unreachable!("`start_console` returns early")
+    }
+
+    pub(crate) fn address(&self) -> &str {
+        match *self {}
+    }
+}
 
 /// Returns `None` if the Cargo feature `console` is off. If the console fails to start, prints a warning and returns
 /// `None`.
@@ -22,7 +38,7 @@ pub(crate) fn start_console(
             bind.ip()
         );
     }
-    minimq_mqadmin::Console::start(name_server, bind, tls_settings, has_access_control)
+    Console::start(name_server, bind, tls_settings, has_access_control)
         .inspect_err(|why| eprintln!("warning: cannot start the console: {why}"))
         .ok()
 }

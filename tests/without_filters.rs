@@ -1,5 +1,5 @@
 //! What is built without the feature `filters` works but for filters, and says what it lacks. Run by
-//! `cargo test --package minimq --no-default-features --test without_filters`.
+//! `cargo test --package minimq --no-default-features --features mqadmin --test without_filters`.
 #![cfg(not(feature = "filters"))]
 
 use std::process::Command;

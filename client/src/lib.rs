@@ -195,7 +195,6 @@ pub use admin::locate::FilterTrial;
 #[doc(no_inline)]
 pub use bytes::Bytes;
 pub use client::{Client, ClientBuilder};
-pub use connection::dialling::WRONG_BROKER;
 pub use consumer::{
     ConsumerEvent, ConsumerEvents, ConsumerPart, ConsumerProblem, ConsumerState, ConsumerStatus,
     MessageStream, OrderedOutcome, Outcome, Outcomes, PullConsumer, PullConsumerBuilder,
@@ -204,7 +203,7 @@ pub use consumer::{
 };
 pub use error::kind::ErrorKind;
 pub use error::unconfirmed::UnconfirmedReason;
-pub use error::{Error, LONE_NAME_SERVER, Result};
+pub use error::{Error, Result};
 #[doc(no_inline)]
 pub use futures_util::{Stream, StreamExt};
 pub use message::Message;
@@ -215,7 +214,10 @@ pub use minimq_protocol::body::MessageQueue;
 pub use minimq_protocol::message::compression::CompressionType;
 pub use minimq_protocol::refusal::RefusalKind;
 pub use minimq_protocol::{ClientNameError, MessageView, Properties, SerializeType};
-pub use minimq_remoting::{CallError, ClientTls, CloseReason, Credentials, SendError, TlsError};
+pub use minimq_remoting::{
+    CallError, ClientTls, CloseReason, ConnectCause, ConnectFailure, Credentials, SendError,
+    TlsError,
+};
 pub use observing::hooks;
 pub use observing::stats::{ConsumerFigures, ProducerFigures};
 #[cfg(feature = "opentelemetry")]

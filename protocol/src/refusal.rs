@@ -48,9 +48,19 @@ pub enum RefusalKind {
     Searching,
     /// A commit came after the rollback of its transaction, or a rollback after its commit.
     OppositeEnd,
+    /// The request needs users or accounts, and this server has none.
+    AccessControlOff,
+    /// A user or its policy cannot be changed as asked, although the caller has the right to ask.
+    UserChange,
+    /// There is no such configuration key.
+    UnknownKey,
+    /// The configuration key cannot be changed while the server runs.
+    FixedKey,
+    /// The broker cannot read its archive.
+    ArchiveUnreadable,
 }
 
-const NAMES: [(RefusalKind, &str); 16] = [
+const NAMES: [(RefusalKind, &str); 21] = [
     (RefusalKind::NotMaster, "notMaster"),
     (RefusalKind::Stopping, "stopping"),
     (RefusalKind::DiskFull, "diskFull"),
@@ -67,6 +77,11 @@ const NAMES: [(RefusalKind, &str); 16] = [
     (RefusalKind::Fenced, "fenced"),
     (RefusalKind::Searching, "searching"),
     (RefusalKind::OppositeEnd, "oppositeEnd"),
+    (RefusalKind::AccessControlOff, "accessControlOff"),
+    (RefusalKind::UserChange, "userChange"),
+    (RefusalKind::UnknownKey, "unknownKey"),
+    (RefusalKind::FixedKey, "fixedKey"),
+    (RefusalKind::ArchiveUnreadable, "archiveUnreadable"),
 ];
 
 impl RefusalKind {

@@ -26,6 +26,7 @@ use crate::service::{ClientService, NoServerRequests, ServerRequests};
 use crate::stream::{SocketOrPipe, Stream, uses_tls};
 use crate::task::Task;
 use crate::tls::{ClientTls, Connector, TlsError};
+use crate::{ConnectCause, ConnectFailure};
 
 #[derive(Clone)]
 pub struct ClientConfig {
@@ -84,7 +85,7 @@ struct Peer {
     connecting: tokio::sync::Mutex<ConnectState>,
     /// The time and reason of the last failed attempt to connect. Kept outside of `connecting`, so that a caller who
     /// times out waiting for that lock can still read it.
-    last_failure: Mutex<Option<(Instant, Arc<str>)>>,
+    last_failure: Mutex<Option<(Instant, ConnectFailure)>>,
 }
 
 #[derive(Default)]
@@ -262,7 +263,11 @@ impl Client {
         }
     }
 
-    async fn open(&self, addr: &str, lookups: &mut DnsLookups) -> Result<Connection, Arc<str>> {
+    async fn open(
+        &self,
+        addr: &str,
+        lookups: &mut DnsLookups,
+    ) -> Result<Connection, ConnectFailure> {
         let Some(opener) = self.inner.opener.get() else {
             return self.dial(addr, lookups).await;
         };
@@ -278,7 +283,7 @@ impl Client {
         &self,
         addr: &str,
         lookups: &mut DnsLookups,
-    ) -> Result<Connection, Arc<str>> {
+    ) -> Result<Connection, ConnectFailure> {
         let addr: Arc<str> = addr.into();
         let lookup = lookups.0.entry(addr.clone()).or_default();
         self.inner.connect_and_spawn_task(&addr, lookup).await
@@ -392,7 +397,7 @@ impl Inner {
         &self,
         addr: &Arc<str>,
         lookup: &mut DnsLookup,
-    ) -> Result<Connection, Arc<str>> {
+    ) -> Result<Connection, ConnectFailure> {
         // Yields the stream, the peer's address and the local address.
         let connecting = async {
             if let Some(pipe) = self.dialer.as_ref().and_then(|dial| dial(addr)) {
@@ -423,10 +428,17 @@ impl Inner {
             match tokio::time::timeout(timeout, connecting).await {
                 Ok(connected) => connected,
                 Err(_) => {
-                    return Err(format!("no connection within {} ms", timeout.as_millis()).into());
+                    return Err(ConnectFailure::unreachable(format!(
+                        "no connection within {} ms",
+                        timeout.as_millis()
+                    )));
                 }
             };
-        let (stream, peer, local) = connected.map_err(|error| Arc::from(error.to_string()))?;
+        let (stream, peer, local) =
+            connected.map_err(|error| match crate::tls::is_about_certificate(&error) {
+                true => ConnectFailure::new(ConnectCause::Certificate, error),
+                false => ConnectFailure::unreachable(error),
+            })?;
         let connection = Connection::new(ConnectionParams {
             request_encoding: self
                 .config
@@ -441,11 +453,10 @@ impl Inner {
             .secure
             .store(uses_tls(&stream), Ordering::Relaxed);
         let Some(registration) = self.registry.add(&connection) else {
-            return Err(format!(
+            return Err(ConnectFailure::unreachable(format!(
                 "{} connections are open, no more are allowed",
                 self.config.limits.connections
-            )
-            .into());
+            )));
         };
         let task = Task::new(connection.clone(), self.service.clone(), stream);
         tokio::spawn(async move {

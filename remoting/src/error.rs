@@ -125,6 +125,43 @@ pub enum SendError {
     },
 }
 
+/// Why there is no connection.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{text}")]
+pub struct ConnectFailure {
+    /// What a program can tell apart.
+    pub cause: ConnectCause,
+    /// What failed, for people.
+    pub text: Arc<str>,
+}
+
+/// The cause of a [`ConnectFailure`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ConnectCause {
+    /// The server was not reached, or did not accept the connection.
+    Unreachable,
+    /// One side does not accept the other's certificate.
+    Certificate,
+    /// The address leads to another broker than the registered one.
+    WrongBroker,
+    /// A name server runs, but gives no routes, because it is cut off from the majority.
+    NoMajority,
+}
+
+impl ConnectFailure {
+    /// A failure with this cause and text.
+    pub fn new(cause: ConnectCause, text: impl std::fmt::Display) -> Self {
+        let text = text.to_string().into();
+        Self { cause, text }
+    }
+
+    /// A failure with the cause [`ConnectCause::Unreachable`].
+    pub fn unreachable(text: impl std::fmt::Display) -> Self {
+        Self::new(ConnectCause::Unreachable, text)
+    }
+}
+
 /// A request got no answer.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
@@ -135,17 +172,17 @@ pub enum CallError {
         /// Address as given.
         addr: Arc<str>,
         /// What failed.
-        reason: Arc<str>,
+        reason: ConnectFailure,
     },
     /// The last attempts to connect failed, and the backoff has not elapsed.
-    #[error("cannot connect to {addr}, next attempt in {} ms: {reason}", .wait.as_millis())]
+    #[error("cannot connect to {addr}: {reason}")]
     BackingOff {
         /// Address as given.
         addr: Arc<str>,
         /// Time until the next attempt.
         wait: Duration,
         /// What failed last.
-        reason: Arc<str>,
+        reason: ConnectFailure,
     },
     /// The answer did not come in time.
     #[error("no answer to request code {code} from {peer} within {} ms", .timeout.as_millis())]

@@ -90,7 +90,7 @@ pub use catalog_client::{CatalogClient, Draft, FixedNameServers, NameServers};
 pub use client::{Client, ClientConfig};
 pub use connection::{Connection, PendingCall, RequestSigner};
 pub use credentials::Credentials;
-pub use error::{CallError, CloseReason, SendError};
+pub use error::{CallError, CloseReason, ConnectCause, ConnectFailure, SendError};
 pub use frame_buffer::FrameBuffer;
 pub use frame_stream::{FrameBudget, FrameQueue, FrameStream};
 pub use in_memory::{Dialer, PipeListener, client_in_memory, serve_in_memory};

@@ -1,16 +1,14 @@
 //! A hook that customises how a [`Client`] opens connections. It can dial another address, such as a gateway's, and
 //! send handshake requests before the connection joins the pool.
 
-use std::sync::Arc;
-
 use futures_util::future::BoxFuture;
 use minimq_protocol::Command;
 
 use crate::client::DnsLookups;
-use crate::{CallError, Client, CloseReason, Connection};
+use crate::{CallError, Client, CloseReason, ConnectFailure, Connection};
 
 /// A connection, or the reason why there is none.
-pub type OpenResult = Result<NewConnection, Arc<str>>;
+pub type OpenResult = Result<NewConnection, ConnectFailure>;
 
 /// Makes the connections of a client.
 pub trait Opener: Send + Sync {

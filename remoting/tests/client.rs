@@ -340,7 +340,9 @@ async fn a_call_that_gives_up_while_another_connects_names_the_last_failure() {
     impl Opener for FailsAndThenHangs {
         fn open<'a>(&'a self, _: &'a str, _: Attempt<'a>) -> BoxFuture<'a, OpenResult> {
             match self.0.lock().take() {
-                Some(reason) => Box::pin(async { Err(reason) }),
+                Some(reason) => {
+                    Box::pin(async { Err(minimq_remoting::ConnectFailure::unreachable(reason)) })
+                }
                 None => Box::pin(std::future::pending()),
             }
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use minimq_broker::{Running, StoreAccess};
 use minimq_common::config::Invalid;
+use minimq_ops::setup::Setup;
 use minimq_protocol::catalog::sets::CatalogMembership;
 
 use super::ClusterBuilder;
@@ -134,13 +135,18 @@ impl ClusterBuilder {
         let is_restored = self.catalog == CatalogMode::InNewFolder
             && self.brokers == 1
             && memberships == [CatalogMembership::Outside];
+        let setup = Setup {
+            name_servers: name_servers.to_owned(),
+            tls,
+            account,
+        };
         let outcome = if is_restored {
             let set = masters[0].broker.config.get().broker.broker_name.clone();
-            minimq_mqadmin::join_catalog(name_servers, tls, account, &set).await
+            setup.join_catalog(&set).await
         } else {
-            minimq_mqadmin::init_catalog(name_servers, tls, account).await
+            setup.init_catalog().await
         };
-        match outcome {
+        match outcome.map_err(|failure| failure.describe()) {
             Ok(warnings) => warnings
                 .iter()
                 .for_each(|warning| tracing::warn!("{warning}")),

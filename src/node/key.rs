@@ -12,7 +12,7 @@ use clap::ValueEnum;
 use minimq_client::Credentials;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 use minimq_common::user_text;
-use minimq_mqadmin::{credentials_text, password_in_file};
+use minimq_ops::connection::credentials::{credentials_text, password_in_file};
 use minimq_protocol::hex;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use ring::rand::{SecureRandom, SystemRandom};

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use minimq_broker::{Membership, Running};
 use minimq_common::ready;
-use minimq_mqadmin::Console;
 use minimq_protocol::name::AUTO_CREATE_TOPIC;
 use minimq_protocol::replication::standby::FENCED;
 use minimq_protocol::report::health::{DismissalCause, Impact, ProblemKind, ProblemList};
@@ -17,7 +16,7 @@ use super::roles::Roles;
 use super::settings::Settings;
 use super::setup::Setup;
 use super::welcome;
-use crate::console::start_console;
+use crate::console::{Console, start_console};
 
 const INTERVAL_WHILE_WAITING: Duration = Duration::from_millis(50);
 const INTERVAL_WHEN_READY: Duration = Duration::from_millis(500);

@@ -265,6 +265,14 @@ impl Settings<'_> {
         }
         config
     }
+
+    pub(super) fn connection(&self) -> minimq_ops::setup::Setup {
+        minimq_ops::setup::Setup {
+            name_servers: self.topology.name_server_list(),
+            tls: self.tls_settings(),
+            account: self.account(),
+        }
+    }
 }
 
 fn why_variable_is_ignored(key: &str) -> Option<&'static str> {

@@ -121,13 +121,11 @@ impl<'s> Setup<'s> {
         if let Some(file) = &settings.options.apply {
             // The file may deploy filters, which need the filter server.
             roles.wait_for_filter_server().await;
-            let applied = minimq_mqadmin::apply_file(
-                file,
-                &settings.topology.name_server_list(),
-                settings.tls_settings(),
-                settings.account(),
-            )
-            .await;
+            let applied = settings
+                .connection()
+                .apply_file(file)
+                .await
+                .map_err(|failure| failure.describe());
             for warning in
                 applied.map_err(|why| format!("--apply fails, and is tried again: {why}"))?
             {
@@ -148,13 +146,8 @@ impl<'s> Setup<'s> {
                 .last_init
                 .is_none_or(|then| then.elapsed() > REPEAT_INIT_AFTER)
         {
-            for warning in minimq_mqadmin::init_catalog(
-                &settings.topology.name_server_list(),
-                settings.tls_settings(),
-                settings.account(),
-            )
-            .await?
-            {
+            let created = settings.connection().init_catalog().await;
+            for warning in created.map_err(|failure| failure.describe())? {
                 // The warnings name sets that have not joined the catalog. Info level suffices, because the nodes of
                 // such a set report that themselves.
                 tracing::info!("{warning}");

@@ -6,11 +6,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use minimq_common::ready;
-use minimq_mqadmin::Console;
 
 use super::key::{ADMIN, admin_file, authorities_file};
 use super::peers::names;
 use super::settings::Settings;
+use crate::console::Console;
 
 pub(super) fn announce_start(settings: &Settings<'_>) {
     let topology = &settings.topology;

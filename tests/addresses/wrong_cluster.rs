@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minimq_client::{Client, Message, Producer, WRONG_BROKER};
+use minimq_client::{Client, Message, Producer};
 use minimq_protocol::Command;
 use minimq_protocol::header::fingerprint::FINGERPRINTS_FIELD;
 use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
@@ -11,6 +11,8 @@ use minimq_testkit::ports;
 
 use super::{EVEN_LENGTH, ok, run};
 use crate::mqadmin::support::WAIT;
+
+const WRONG_BROKER: &str = "another broker than the registered one answers";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_route_that_leads_into_another_cluster_is_refused() {

@@ -2,12 +2,12 @@
 
 use minimq_testkit::layers::{Order, SourceTree};
 
-const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/mqadmin");
+const TOOL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/mqadmin");
 
-const MODULES: &[&str] = &[
-    "dialect",
+const OPS: &[&str] = &[
+    "wording",
     "failure/cause",
-    "failure/wording",
+    "failure/plain",
     "failure",
     "output/terminal",
     "output/table",
@@ -34,18 +34,45 @@ const MODULES: &[&str] = &[
     "connection",
     "queries",
     "operations",
+    "compile_notice",
+    "filter_module",
+    "cluster_file",
+    "setup",
+];
+
+const COMMANDS: &[&str] = &[
     "syntax/option_names",
     "syntax/command",
     "syntax/rocketmq_spellings",
     "syntax/parse",
     "syntax",
-    "commands/shared",
-    "commands/minimq",
-    "commands/rocketmq",
-    "commands",
-    "commands/nouns",
+    "views",
+    "store_files",
+    "message",
+    "backup",
+    "broker/internals",
+    "cluster/overview",
+    "group/queue_offset",
+    "stock",
+    "settings",
+    "scaling",
+    "filter",
+    "topic",
+    "group",
+    "dlq",
+    "timer",
+    "transaction",
+    "user",
+    "quota",
+    "broker",
+    "cluster",
+    "archive",
+    "standby",
+    "context",
     "console",
     "no_console",
+    "cli/nouns",
+    "cli/completion",
     "cli/command_list",
     "cli/dispatch",
     "cli/help",
@@ -103,21 +130,20 @@ const CONSOLE: &[&str] = &[
 
 #[test]
 fn no_module_imports_one_above_it() {
-    let tree = SourceTree::of_crate(PACKAGE);
-    tree.assert_follows(Order(MODULES));
-    tree.assert_independent("commands", "console");
+    SourceTree::of_crate(format!("{TOOL}/ops")).assert_follows(Order(OPS));
+    SourceTree::of_crate(TOOL).assert_follows(Order(COMMANDS));
 }
 
 #[test]
 fn no_file_of_the_console_imports_one_above_it() {
-    let tree = SourceTree::of_folder(PACKAGE, "console");
+    let tree = SourceTree::of_crate(format!("{TOOL}/console"));
     tree.assert_each_file_is_in(Order(CONSOLE));
     tree.assert_follows(Order(CONSOLE));
 }
 
 #[test]
 fn only_the_parser_sees_options_by_name() {
-    SourceTree::of_crate(PACKAGE).assert_only_in(
+    SourceTree::of_crate(TOOL).assert_only_in(
         &["syntax/command", "syntax/parse", "cli/run"],
         &["ArgMatches"],
     );

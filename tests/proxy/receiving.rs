@@ -422,7 +422,7 @@ async fn tools_show_sdk_clients_with_language_and_version_while_they_live() {
     );
     #[cfg(feature = "console")]
     {
-        let console = minimq_mqadmin::Console::start(
+        let console = minimq_console::Console::start(
             lab.name_server(),
             ([127, 0, 0, 1], 0).into(),
             Vec::new(),

@@ -125,7 +125,7 @@ impl ArchiveReads {
         let progress = || self.stats().read_bytes;
         self.waits
             .wait(timeout, progress, self.unless_stopping(read))
-            .map_err(archive_read_error)
+            .map_err(StoreError::Archive)
     }
 
     fn reader(&self) -> io::Result<&Reader> {
@@ -243,7 +243,7 @@ impl Archive for ArchiveReads {
             Blocking::Refused => read
                 .now_or_never()
                 .ok_or(ReadError::WouldBlock)?
-                .map_err(archive_read_error)?,
+                .map_err(StoreError::Archive)?,
         };
         if let Some(block) = block {
             let mut entries = block.entries_from(offset).iter();
@@ -295,8 +295,4 @@ fn record_of(block: &Block, entry: &Entry) -> ArchivedRecord {
         stored_ms: entry.stored_ms,
         bytes: block.record(entry),
     }
-}
-
-pub(crate) fn archive_read_error(error: io::Error) -> StoreError {
-    StoreError::io("the archive", "read", error)
 }

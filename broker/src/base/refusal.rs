@@ -3,8 +3,9 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 
-use minimq_common::acl::{Denied, USER_REMARK, UserError};
+use minimq_common::acl::{Denied, UserError};
 use minimq_common::atomic_file::AtomicFileError;
+use minimq_common::config::UpdateError;
 use minimq_protocol::HeaderError;
 use minimq_protocol::catalog::map;
 use minimq_protocol::code::response;
@@ -24,7 +25,8 @@ pub(crate) struct Refusal {
     pub code: i32,
     /// The reason.
     pub remark: Cow<'static, str>,
-    /// A machine-readable cause. Set if the refusal is due to the broker's state rather than the request's content.
+    /// A machine-readable cause. For sends, pulls and receives, it is set only if the refusal is due to the broker's
+    /// state rather than the request's content.
     pub kind: Option<RefusalKind>,
 }
 
@@ -118,7 +120,16 @@ impl From<Denied> for Refusal {
 
 impl From<UserError> for Refusal {
     fn from(error: UserError) -> Self {
-        Self::new(error.code, format!("{USER_REMARK}{error}"))
+        Self::new(error.code, error.remark).with_kind(error.kind)
+    }
+}
+
+impl From<UpdateError> for Refusal {
+    fn from(error: UpdateError) -> Self {
+        Self {
+            kind: error.refusal_kind(),
+            ..Self::new(error.code(), error.to_string())
+        }
     }
 }
 

@@ -14,12 +14,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use minimq_common::config::{Config, LayeredConfig, Origin, Section, Update, UpdateError};
+use minimq_common::config::{Config, LayeredConfig, Origin, Section, Update};
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 use minimq_common::{atomic_file, logging};
 use minimq_protocol::catalog::broker_keys::KeyOrigins;
 use minimq_protocol::catalog::entries::BrokerKeyEntry;
-use minimq_protocol::code::response;
 use minimq_store::Store;
 use tokio::sync::Notify;
 
@@ -125,15 +124,10 @@ impl KeyOverlay {
     pub(crate) fn alter_locally(&self, requested: &PropertiesFile) -> Result<Update, Refusal> {
         self.refresh();
         let mut overrides = self.overrides.lock();
-        let update = self.config.update(requested).map_err(|error| {
-            tracing::warn!(%error, "a change of settings was refused");
-            match &error {
-                UpdateError::NotMutable { .. } => {
-                    Refusal::new(response::NO_PERMISSION, error.to_string())
-                }
-                _ => Refusal::error(error.to_string()),
-            }
-        })?;
+        let update = self
+            .config
+            .update(requested)
+            .inspect_err(|error| tracing::warn!(%error, "a change of settings was refused"))?;
         self.publish(&update);
         // Make the change survive a restart: record which broker keys it overrides, and take its keys off
         // `IgnoredKeys`, the saved values that an upgraded broker skips at startup.

@@ -8,6 +8,7 @@ use minimq_protocol::Command;
 use minimq_protocol::body::{Attributes, FilterAttachment, SubscriptionGroupConfig, TopicConfig};
 use minimq_protocol::catalog::entries::ConsumeMode;
 use minimq_protocol::code::request;
+use minimq_protocol::refusal::RefusalKind;
 
 use super::context::{
     AuthorizedRequest, PendingResponse, Removal, RequestContext, success, success_default_remark,
@@ -248,7 +249,8 @@ fn check_account(broker: &Broker, account: &str, changes: &Attributes) -> Result
     let Some(control) = &broker.access else {
         return Err(Refusal::error(
             "access control is off, so no request has an account to which a quota could apply",
-        ));
+        )
+        .with_kind(RefusalKind::AccessControlOff));
     };
     if control.has_account(account) {
         return Ok(());

@@ -20,6 +20,9 @@ pub enum StoreError {
         #[source]
         source: io::Error,
     },
+    /// Messages that only the archive has could not be read.
+    #[error("the archive: read failed: {0}")]
+    Archive(#[source] io::Error),
     /// Another process (or this one) has the store open.
     #[error(
         "{path} is locked: another broker has this store open; stop it or set another storePathRootDir"

@@ -12,12 +12,12 @@ use minimq_protocol::body::ClusterInfo;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::gateway::SERVER_FIELD;
 use minimq_protocol::header::fingerprint::{FINGERPRINT_FIELD, fingerprints_in};
-use minimq_remoting::{Attempt, CallError, Client as Remoting, NewConnection, OpenResult, Opener};
+use minimq_remoting::{
+    Attempt, CallError, Client as Remoting, ConnectCause, ConnectFailure, NewConnection,
+    OpenResult, Opener,
+};
 
 use crate::routes::name_servers::{NameServers, with_lookup_fields};
-
-/// The prefix of the error text for a connection that has reached another cluster's broker.
-pub const WRONG_BROKER: &str = "another broker than the registered one answers";
 
 /// Timeout for rechecking a fingerprint at the name servers. Shorter than request timeouts, so that the caller sees the
 /// wrong-broker error even if a name server hangs.
@@ -50,14 +50,17 @@ impl Opener for Dialler {
 
 impl Dialler {
     async fn dial_through_gateway(&self, addr: &str, mut attempt: Attempt<'_>) -> OpenResult {
-        let mut failures = Vec::new();
+        let (mut cause, mut failures) = (ConnectCause::Unreachable, Vec::new());
         for gateway in self.name_servers.preferred_first() {
             match open_relayed_connection(&gateway, addr, &mut attempt).await {
                 Ok(connection) => return Ok(connection),
-                Err(reason) => failures.push(format!("through the gateway {gateway}: {reason}")),
+                Err(reason) => {
+                    cause = reason.cause;
+                    failures.push(format!("through the gateway {gateway}: {reason}"));
+                }
             }
         }
-        Err(failures.join("; ").into())
+        Err(ConnectFailure::new(cause, failures.join("; ")))
     }
 
     async fn dial_directly(&self, addr: &str, mut attempt: Attempt<'_>) -> OpenResult {
@@ -65,7 +68,7 @@ impl Dialler {
         let fingerprints = &self.name_servers.fingerprints;
         if fingerprints.expected_at(addr).is_some() {
             let is_expected_broker = self.is_expected_broker(addr, &connection, remoting).await;
-            if !is_expected_broker.map_err(|error| error.to_string())? {
+            if !is_expected_broker.map_err(ConnectFailure::unreachable)? {
                 return Err(self.wrong_broker_error(addr));
             }
         } else if let Some(broker) = fingerprints.broker_of(addr)
@@ -122,14 +125,14 @@ impl Dialler {
         false
     }
 
-    fn wrong_broker_error(&self, addr: &str) -> Arc<str> {
+    fn wrong_broker_error(&self, addr: &str) -> ConnectFailure {
         let servers = self.name_servers.list().join(";");
-        format!(
-            "{WRONG_BROKER} at {addr}, so nothing was sent to it. Behind mapped ports or a tunnel, give the address of \
-             the cluster's gateway (its port 8081) instead of {servers}, or set brokerIP1 and listenPort to what \
-             clients dial"
-        )
-        .into()
+        let text = format!(
+            "another broker than the registered one answers at {addr}, so nothing was sent to it. Behind mapped ports \
+             or a tunnel, give the address of the cluster's gateway (its port 8081) instead of {servers}, or set \
+             brokerIP1 and listenPort to what clients dial"
+        );
+        ConnectFailure::new(ConnectCause::WrongBroker, text)
     }
 }
 
@@ -142,8 +145,8 @@ async fn open_relayed_connection(
     let selection = Command::request(request::SELECT_SERVER).with_ext(SERVER_FIELD, addr);
     match connection.call(selection).await {
         Ok(answer) if answer.code == response::SUCCESS => Ok(connection),
-        Ok(refusal) => Err(refusal.remark().into()),
-        Err(error) => Err(error.to_string().into()),
+        Ok(refusal) => Err(ConnectFailure::unreachable(refusal.remark())),
+        Err(error) => Err(ConnectFailure::unreachable(error)),
     }
 }
 

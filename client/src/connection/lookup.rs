@@ -8,12 +8,12 @@ use minimq_protocol::body::{MessageQueue, TopicRouteData};
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{GetRouteInfoRequest, WITH_ABSENT_SETS};
 use minimq_protocol::{Command, name};
-use minimq_remoting::CallError;
+use minimq_remoting::{CallError, ConnectCause, ConnectFailure};
 use tokio::time::Instant;
 
 use crate::connection::core::Core;
 use crate::error::answers::body_of;
-use crate::error::{Error, LONE_NAME_SERVER, Result};
+use crate::error::{Error, Result};
 use crate::routes::name_servers::is_closed;
 use crate::routes::route::{Route, any_address};
 use crate::routes::table::FailedFetch;
@@ -93,7 +93,10 @@ impl Core {
         let (addr, _) = answered.await.ok()?;
         Some(CallError::Connect {
             addr,
-            reason: LONE_NAME_SERVER.into(),
+            reason: ConnectFailure::new(
+                ConnectCause::NoMajority,
+                "gives no routes, because it cannot reach a majority of the name servers",
+            ),
         })
     }
 

@@ -13,18 +13,14 @@ use minimq_protocol::body::MessageQueue;
 use minimq_protocol::code::response;
 use minimq_protocol::name::ClientNameError;
 use minimq_protocol::refusal::RefusalKind;
-use minimq_remoting::{CallError, SendError, TlsError};
+use minimq_remoting::{CallError, ConnectCause, SendError, TlsError};
 
 use self::unconfirmed::UnconfirmedReason;
 use crate::receipt::SendReceipt;
 
-/// The reason that [`Error::NameServers`] gives if a name server runs, but is cut off from the majority.
-pub const LONE_NAME_SERVER: &str =
-    "gives no routes, because it cannot reach a majority of the name servers";
-
 fn describe_name_servers(tried: &str, source: &CallError) -> String {
     match source {
-        CallError::Connect { addr, reason } if &**reason == LONE_NAME_SERVER => format!(
+        CallError::Connect { addr, reason } if reason.cause == ConnectCause::NoMajority => format!(
             "the name server {addr} answers, but {reason} ({tried}). If it is on the only node that is left, start the \
              others. Otherwise check the network between them"
         ),
@@ -602,7 +598,7 @@ mod tests {
     fn not_connected() -> CallError {
         CallError::Connect {
             addr: "a:1".into(),
-            reason: "refused".into(),
+            reason: minimq_remoting::ConnectFailure::unreachable("refused"),
         }
     }
 

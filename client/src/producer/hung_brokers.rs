@@ -100,7 +100,10 @@ impl ProducerState {
             self.observe_timeout(queue, limit);
             Err(Error::Call(CallError::Connect {
                 addr: addr.into(),
-                reason: format!("no answer within {} ms", limit.as_millis()).into(),
+                reason: minimq_remoting::ConnectFailure::unreachable(format!(
+                    "no answer within {} ms",
+                    limit.as_millis()
+                )),
             }))
         })
     }

@@ -79,7 +79,7 @@ pub use user_file::{
     USERS_FILE, declare_only_writer, reload_changed_users, replace_users,
     unsaved_revocation_warning,
 };
-pub use users::{USER_REMARK, UserError, Users};
+pub use users::{UserError, Users};
 
 use crate::clock::Clock;
 

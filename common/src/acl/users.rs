@@ -6,13 +6,11 @@ use std::sync::Arc;
 use minimq_protocol::body::{AclInfo, PolicyInfo, UserInfo};
 use minimq_protocol::catalog::map::Version;
 use minimq_protocol::code::response;
+use minimq_protocol::refusal::RefusalKind;
 
 use super::entry::{Decision, Entry, ResourcePattern, keyword_of, parse_keyword};
 use super::file::Secret;
 use super::policy::{POLICY_TYPES, Policies, PolicyType};
-
-/// The prefix of a [`UserError`] in a broker's answer, by which tools tell it from other refusals with the same code.
-pub const USER_REMARK: &str = "ACL 2.0: ";
 
 const MAX_USERS: usize = 10_000;
 /// The limit per user on policy entries whose pattern ends in `*`. A check scans these entries linearly.
@@ -33,24 +31,30 @@ pub struct UserError {
     pub code: i32,
     /// Cause and remedy. It holds no password.
     pub remark: String,
+    pub kind: RefusalKind,
 }
 
 impl UserError {
     /// The refusal of a broker without ACL 2.0.
     #[must_use]
     pub fn switched_off() -> Self {
-        Self::new(
+        let error = Self::new(
             response::SYSTEM_ERROR,
             "this broker has no users: run `minimq node` with --key, which has them (docs/operate/deploy.md). With \
              separate roles, start the broker with authenticationEnabled=true and \
              initAuthenticationUser or migrateAuthFromV1Enabled=true",
-        )
+        );
+        Self {
+            kind: RefusalKind::AccessControlOff,
+            ..error
+        }
     }
 
     pub(super) fn new(code: i32, remark: impl Into<String>) -> Self {
         Self {
             code,
             remark: remark.into(),
+            kind: RefusalKind::UserChange,
         }
     }
 }

@@ -1,9 +1,11 @@
 //! Errors and warnings from loading or updating a server's configuration. Each says where the value was set and what is
 //! expected.
 
-use std::fmt;
-use std::io;
 use std::path::PathBuf;
+use std::{fmt, io};
+
+use minimq_protocol::code::response;
+use minimq_protocol::refusal::RefusalKind;
 
 use crate::atomic_file::AtomicFileError;
 use crate::properties_file::PropertiesError;
@@ -218,4 +220,22 @@ pub enum UpdateError {
         /// Line and reason.
         source: PropertiesError,
     },
+}
+
+impl UpdateError {
+    /// The result code, as in RocketMQ.
+    pub fn code(&self) -> i32 {
+        match self {
+            Self::NotMutable { .. } => response::NO_PERMISSION,
+            _ => response::SYSTEM_ERROR,
+        }
+    }
+
+    pub fn refusal_kind(&self) -> Option<RefusalKind> {
+        match self {
+            Self::Unknown(_) => Some(RefusalKind::UnknownKey),
+            Self::NotMutable { reason: None, .. } => Some(RefusalKind::FixedKey),
+            _ => None,
+        }
+    }
 }

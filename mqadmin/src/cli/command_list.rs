@@ -3,19 +3,19 @@
 use clap::Command;
 use minimq_common::similar::most_similar;
 
-use crate::commands::minimq::completion::{CompletionArgs, script};
-use crate::commands::minimq::{
-    backup, broker_internals, cluster_file, config_check, filter_deploy, filter_servers,
-    import_metadata, listing, status, store_files,
-};
-use crate::commands::nouns::{NOUNS, Noun, Verb};
-use crate::commands::rocketmq::{
+use crate::broker::{internals, listing};
+use crate::cli::completion::{CompletionArgs, script};
+use crate::cli::nouns::NOUNS;
+use crate::cluster::{config_check, file, import_metadata, overview};
+use crate::filter::{deploy, servers};
+use crate::stock::{
     acl_accounts, acl_policies, allocation, brokers, cleanup, consume_mode, consume_queues,
     election, exports, groups, members, message_queries, monitoring, name_servers, offsets,
     print_messages, probes, progress, replication, send_message, statistics, topics, traces, users,
 };
-use crate::console;
 use crate::syntax::command::{CommandSpec, Run};
+use crate::syntax::noun::{Noun, Verb};
+use crate::{backup, console, store_files};
 
 /// Declared here because it needs the list of all commands.
 const COMPLETION: CommandSpec = CommandSpec {
@@ -83,20 +83,20 @@ const OWN_FAMILIES: &[(&str, &[&[CommandSpec]])] = &[
     (
         "The whole cluster",
         &[
-            status::COMMANDS,
+            overview::COMMANDS,
             console::COMMANDS,
             config_check::COMMANDS,
-            cluster_file::COMMANDS,
+            file::COMMANDS,
             import_metadata::COMMANDS,
         ],
     ),
     (
         "Inside servers",
         &[
-            broker_internals::COMMANDS,
+            internals::COMMANDS,
             listing::COMMANDS,
-            filter_deploy::COMMANDS,
-            filter_servers::COMMANDS,
+            deploy::COMMANDS,
+            servers::COMMANDS,
         ],
     ),
     ("Stores on disk", &[backup::COMMANDS, store_files::COMMANDS]),

@@ -5,8 +5,9 @@ use std::io::IsTerminal;
 use clap::Command;
 
 use super::command_list::{find, is_stock, verbs};
-use crate::commands::nouns::Noun;
+use crate::cli::nouns::noun_named;
 use crate::syntax::command::{CommandSpec, Mode, is_command_specific};
+use crate::syntax::noun::Noun;
 
 /// Groups of words that select the same verb, including the words that other tools use.
 pub(crate) const SYNONYMS: &[&[&str]] = &[
@@ -71,7 +72,7 @@ impl Invocation<'_> {
     }
 
     #[cfg(test)]
-    fn check_syntax(&self) -> Result<(), crate::failure::Failure> {
+    fn check_syntax(&self) -> Result<(), minimq_ops::failure::Failure> {
         let parser = self.parser();
         let line = crate::syntax::rocketmq_spellings::normalise(&parser, self.words);
         crate::syntax::parse::parse(parser, &line).map(drop)
@@ -95,7 +96,7 @@ pub(crate) fn resolve(line: &[String]) -> Option<Invocation<'_>> {
     }
     let (second, words) = words.split_first()?;
     let as_verb = |noun: &str, verb: &str| {
-        let noun = Noun::named(noun)?;
+        let noun = noun_named(noun)?;
         let (verb, spec) = verb_of(noun, verb)?;
         let name = format!("{} {verb}", noun.name);
         Some(Invocation { spec, name, words })
@@ -109,7 +110,7 @@ mod advice;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::nouns::NOUNS;
+    use crate::cli::nouns::NOUNS;
 
     fn words(line: &str) -> Vec<String> {
         line.split(' ').map(str::to_owned).collect()
@@ -132,7 +133,7 @@ mod tests {
     #[cfg(feature = "console")]
     #[test]
     fn the_commands_that_the_console_shows_are_valid() {
-        for line in crate::console::example_lines() {
+        for line in minimq_console::example_lines() {
             let call = resolve(&line).unwrap();
             assert!(call.check_syntax().is_ok(), "{line:?}");
             assert_eq!(

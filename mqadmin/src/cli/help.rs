@@ -5,12 +5,13 @@ use std::io::IsTerminal;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Command};
 use minimq_common::similar::most_similar;
+use minimq_ops::failure::Failure;
+use minimq_ops::options::common_args::CommonArgs;
 
 use super::command_list::{families, similar_flat_command, verb_for, verbs};
 use super::dispatch::{SYNONYMS, verb_of};
-use crate::commands::nouns::{NOUNS, Noun, Verb};
-use crate::failure::Failure;
-use crate::options::common_args::CommonArgs;
+use crate::cli::nouns::{NOUNS, noun_named};
+use crate::syntax::noun::{Noun, Verb};
 
 // The generated command reference describes a build with all commands.
 #[cfg(all(test, feature = "console"))]
@@ -186,7 +187,7 @@ pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
             .unwrap_or_default()
     };
     let second_word = words.get(1).map(|word| word.to_ascii_lowercase());
-    if let (Some(noun), Some(word)) = (Noun::named(first_word), &second_word) {
+    if let (Some(noun), Some(word)) = (noun_named(first_word), &second_word) {
         let suggestion = suggest_verb(noun, word)
             .or_else(|| first_command_with_verb(word).filter(|_| count_nouns_with(word) == 1))
             .or_else(|| similar_flat_command(&format!("{}{word}", noun.name)).map(preferred_name));
@@ -196,7 +197,7 @@ pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
         return lines;
     }
     let first_as_misspelt_noun = || {
-        let noun = Noun::named(closest_spelling(
+        let noun = noun_named(closest_spelling(
             first_word,
             NOUNS.iter().flat_map(Noun::names).collect(),
         )?)?;

@@ -1,9 +1,8 @@
 //! Lets the user give a node's name wherever a command takes a broker's address.
 
+use minimq_ops::connection::context::Context;
+use minimq_ops::queries::cluster::ClusterState;
 use minimq_protocol::body::ClusterInfo;
-
-use crate::connection::context::Context;
-use crate::queries::cluster::ClusterState;
 
 /// The clap id of the argument that names a broker. It is the same in all commands.
 pub(super) const BROKER_ARGUMENT: &str = "broker";

@@ -5,21 +5,22 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, FromArgMatches};
+use minimq_ops::connection::context::Context;
+use minimq_ops::connection::reachability::Needs;
+use minimq_ops::connection::tls::TlsKeys;
+use minimq_ops::failure::Failure;
+use minimq_ops::options::common_args::CommonArgs;
+use minimq_ops::options::confirmation;
+use minimq_ops::output::dry_run;
+use minimq_ops::output::report::{Report, print, warn};
+use minimq_ops::wording;
 
 use super::dispatch::{Invocation, resolve};
 use super::help;
 use super::node_names::{BROKER_ARGUMENT, broker_of_named_node};
 use super::unused_options::ineffective_option_warnings;
-use crate::commands::nouns::{self, Noun};
-use crate::connection::context::Context;
-use crate::connection::reachability::Needs;
-use crate::connection::tls::TlsKeys;
-use crate::dialect;
-use crate::failure::Failure;
-use crate::options::common_args::CommonArgs;
-use crate::options::confirmation;
-use crate::output::dry_run;
-use crate::output::report::{Report, print, warn};
+use crate::cli::nouns::noun_named;
+use crate::context;
 use crate::syntax::command::{
     CommandSpec, Mode, Outcome, is_command_specific, name_of, takes_value,
 };
@@ -90,7 +91,7 @@ fn print_and_succeed(text: &str) -> u8 {
 
 fn handle_missing_command(words: &[String]) -> u8 {
     if let [first, rest @ ..] = words
-        && let Some(noun) = Noun::named(first)
+        && let Some(noun) = noun_named(first)
         && rest
             .iter()
             .all(|word| ["-h", "--help", "help"].contains(&word.as_str()))
@@ -122,7 +123,7 @@ fn confirm_and_run(call: &Invocation<'_>, leading: &[String]) -> Outcome {
     let format = common.output_format();
     let json_on_one_line = false;
     if call.is_stock() {
-        dialect::use_stock_wording();
+        wording::use_stock_wording();
     }
     let mut precheck_report = Report::default();
     if let Some(effect) = spec
@@ -158,7 +159,7 @@ fn confirm_and_run(call: &Invocation<'_>, leading: &[String]) -> Outcome {
 fn common_args(spec: &CommandSpec, matches: &ArgMatches) -> Result<CommonArgs, Failure> {
     let mut common = CommonArgs::from_arg_matches(matches)?;
     // The `context` commands do not load the saved context, so that they can repair a broken one.
-    if !nouns::context::NOUN.owns(spec) {
+    if !context::NOUN.owns(spec) {
         common.load_context()?;
     }
     Ok(common)

@@ -1,7 +1,8 @@
 //! Finds the common options that have no effect on a command, such as `--tls` for one that contacts no server. They
 //! cause a warning rather than an error, because a script may pass them to every command.
 
-use crate::options::common_args::CommonArgs;
+use minimq_ops::options::common_args::CommonArgs;
+
 use crate::syntax::command::Mode;
 
 pub(crate) fn ineffective_option_warnings(

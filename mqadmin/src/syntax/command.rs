@@ -6,13 +6,13 @@ use std::pin::Pin;
 
 use clap::builder::{StringValueParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command};
+use minimq_ops::connection::context::Context;
+use minimq_ops::failure::Failure;
+use minimq_ops::options::common_args::CommonArgs;
+use minimq_ops::options::values::boolean;
+use minimq_ops::output::report::Report;
 
 use super::option_names;
-use crate::connection::context::Context;
-use crate::failure::Failure;
-use crate::options::common_args::CommonArgs;
-use crate::options::values::boolean;
-use crate::output::report::Report;
 
 /// Id of a hidden argument that collects unexpected positional arguments, so that they can be refused with advice
 /// instead of clap's error.

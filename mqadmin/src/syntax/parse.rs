@@ -8,11 +8,11 @@ use std::error::Error as _;
 use clap::builder::ValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, Command};
+use minimq_ops::failure::Failure;
+use minimq_ops::options::values::{FreeText, OrEmpty, WrongValue};
 
 use super::command::{UNEXPECTED_ARGS, has_type, is_command_specific, name_of, takes_value};
 use super::rocketmq_spellings::find_long_option;
-use crate::failure::Failure;
-use crate::options::values::{FreeText, OrEmpty, WrongValue};
 
 pub(crate) fn parse(mut command: Command, words: &[String]) -> Result<ArgMatches, Failure> {
     // The first pass reads values as strings, and the second uses the real types. If the user omits a value, the next

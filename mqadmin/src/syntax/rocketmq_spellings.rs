@@ -4,9 +4,10 @@
 
 use clap::{Arg, Command};
 use jiff::civil;
+use minimq_ops::options::times;
+use minimq_ops::options::times::Moment;
 
 use super::command::{has_type, is_command_specific, takes_value};
-use crate::options::times::{self, Moment};
 
 /// Rewrites `words`, the arguments after the command's name. Returns the argument list for clap, starting with that
 /// name.

@@ -42,19 +42,22 @@ impl State {
                 ));
             }
         }
-        let update = self.config.update(&requested).map_err(|error| {
-            if matches!(error, UpdateError::NotStored(_)) {
-                tracing::error!(%peer, "{error}");
-            } else {
-                tracing::warn!(%peer, "change of settings refused: {error}");
-            }
-            match error {
-                UpdateError::NotMutable { .. } => {
-                    Refusal::With(response::NO_PERMISSION, error.to_string())
+        let update = match self.config.update(&requested) {
+            Ok(update) => update,
+            Err(error) => {
+                if matches!(error, UpdateError::NotStored(_)) {
+                    tracing::error!(%peer, "{error}");
+                } else {
+                    tracing::warn!(%peer, "change of settings refused: {error}");
                 }
-                _ => Refusal::error(error),
+                let mut refusal =
+                    Command::response_to(request, error.code()).with_remark(error.to_string());
+                if let Some(kind) = error.refusal_kind() {
+                    refusal = refusal.with_ext(minimq_protocol::refusal::FIELD, kind.name());
+                }
+                return Ok(refusal);
             }
-        })?;
+        };
         for change in &update.changed {
             let text = |value: &Option<String>| value.clone().unwrap_or_default();
             let (old, new) = (text(&change.old), text(&change.new));

@@ -42,3 +42,7 @@ impl Acceptor {
         match *self {}
     }
 }
+
+pub(crate) fn is_about_certificate(_: &std::io::Error) -> bool {
+    false
+}

@@ -135,3 +135,23 @@ fn server_verifier(settings: &ClientTls) -> Result<Arc<dyn ServerCertVerifier>, 
         None => SignedServer::new(SYSTEM_ROOTS.clone(), true),
     })
 }
+
+/// Whether a handshake has failed because one side does not accept the other's certificate.
+pub(crate) fn is_about_certificate(error: &io::Error) -> bool {
+    use rustls::AlertDescription::{
+        BadCertificate, CertificateExpired, CertificateRequired, CertificateUnknown, UnknownCA,
+    };
+    error.get_ref().is_some_and(|cause| {
+        cause.is::<UntrustedServer>()
+            || matches!(
+                cause.downcast_ref(),
+                Some(rustls::Error::AlertReceived(
+                    BadCertificate
+                        | CertificateExpired
+                        | CertificateRequired
+                        | CertificateUnknown
+                        | UnknownCA
+                ))
+            )
+    })
+}

@@ -22,9 +22,9 @@ use std::sync::Arc;
 #[cfg(not(feature = "tls"))]
 pub use absent::Acceptor;
 #[cfg(not(feature = "tls"))]
-pub(crate) use absent::Connector;
+pub(crate) use absent::{Connector, is_about_certificate};
 #[cfg(feature = "tls")]
-pub(crate) use client::Connector;
+pub(crate) use client::{Connector, is_about_certificate};
 #[cfg(feature = "tls")]
 pub use server::Acceptor;
 

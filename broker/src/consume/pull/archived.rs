@@ -6,13 +6,13 @@ use std::sync::atomic::Ordering;
 
 use minimq_protocol::code::response;
 use minimq_remoting::Responder;
-use minimq_store::{Blocking, ReadError};
+use minimq_store::{Blocking, ReadError, StoreError};
 use tokio::time::Instant;
 
 use super::Pulls;
 use super::plan::PullPlan;
 use super::read::PullRead;
-use crate::archive_reads::{ARCHIVE_READ_TIMEOUT, archive_read_error};
+use crate::archive_reads::ARCHIVE_READ_TIMEOUT;
 use crate::base::spawn;
 
 impl PullPlan {
@@ -47,7 +47,7 @@ impl PullPlan {
                 pulls
                     .archive_reads
                     .load(&self.topic, self.queue_id, self.offset, deadline);
-            loaded.await.map_err(archive_read_error)?;
+            loaded.await.map_err(StoreError::Archive)?;
             match self.read(pulls, Blocking::Refused) {
                 // The messages may have been evicted from the cache already, so load them again.
                 Err(ReadError::WouldBlock) if self.needs_archive(pulls) => {}

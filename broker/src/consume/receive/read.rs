@@ -8,12 +8,12 @@ use std::fmt;
 use std::time::Duration;
 
 use minimq_protocol::message::MessageView;
-use minimq_store::{Blocking, GetRequest, GetStatus, QueueOffset, ReadError};
+use minimq_store::{Blocking, GetRequest, GetStatus, QueueOffset, ReadError, StoreError};
 use tokio::time::Instant;
 
 use super::queue_ref::QueueRef;
 use super::worker_state::GroupWorker;
-use crate::archive_reads::{archive_read_error, archive_timeout_error};
+use crate::archive_reads::archive_timeout_error;
 use crate::base::{Refusal, may_block};
 use crate::clients::Contest;
 use crate::consume::retries::drop_passed_letters;
@@ -75,7 +75,7 @@ impl GroupWorker {
                 if is_within_timeout {
                     return Ok(None);
                 }
-                Err(archive_read_error(archive_timeout_error()).into())
+                Err(StoreError::Archive(archive_timeout_error()).into())
             }
             Err(ReadError::WouldBlock) => may_block(|| get(Blocking::Allowed)),
             other => other,

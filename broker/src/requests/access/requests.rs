@@ -11,6 +11,7 @@ use minimq_protocol::header::{
     CreateAccessConfigRequest, DeleteAccessConfigRequest, GetBrokerAclConfigResponse,
     UpdateGlobalWhiteAddrsConfigRequest,
 };
+use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::wire::signature::ACCESS_KEY;
 
 use super::super::context::{Handled, success};
@@ -21,7 +22,10 @@ fn require_access_control(
     broker: &Broker,
     failure_code: i32,
 ) -> Result<&Arc<AccessControl>, Refusal> {
-    let off = || Refusal::new(failure_code, "access control is off (aclEnable=false)");
+    let off = || {
+        Refusal::new(failure_code, "access control is off (aclEnable=false)")
+            .with_kind(RefusalKind::AccessControlOff)
+    };
     broker.access.as_ref().ok_or_else(off)
 }
 

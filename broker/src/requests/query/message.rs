@@ -8,6 +8,7 @@ use minimq_archive::KeyQuery;
 use minimq_common::acl::{AccessLevel, Rights};
 use minimq_protocol::code::response;
 use minimq_protocol::header::{QueryMessageRequest, QueryMessageResponse, ViewMessageRequest};
+use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{Command, MessageView};
 use minimq_store::{QueryResult, StoreError};
 
@@ -93,12 +94,14 @@ fn search_archive(
     };
     match broker.archive_reads.find_by_key(header.topic, query) {
         // The search hit its limit of archive segments. Return the local results, as for any other truncated answer.
-        Err(StoreError::Io { source, .. })
+        Err(StoreError::Archive(source))
             if source.kind() == io::ErrorKind::QuotaExceeded && !local.records.is_empty() =>
         {
             Ok(Vec::new())
         }
-        found => found.map_err(|error| Refusal::error(error.to_string())),
+        found => found.map_err(|error| {
+            Refusal::error(error.to_string()).with_kind(RefusalKind::ArchiveUnreadable)
+        }),
     }
 }
 

@@ -15,6 +15,7 @@ use minimq_protocol::header::{
     AclRequest, CheckAccessRequest, ListAclsRequest, ListUsersRequest, REVEAL_PASSWORDS,
 };
 use minimq_protocol::json::{self, Flavour, ToJson};
+use minimq_protocol::refusal::RefusalKind;
 
 use super::context::{Handled, success};
 use crate::base::Refusal;
@@ -73,9 +74,10 @@ pub(super) fn list_acls(broker: &Arc<Broker>, request: &Command) -> Handled {
 pub(super) fn check_access(broker: &Arc<Broker>, request: &Command) -> Handled {
     let header: CheckAccessRequest<'_> = request.header()?;
     let Some(control) = &broker.access else {
-        return Err(Refusal::error(
-            "access control is off, so everybody may do everything",
-        ));
+        return Err(
+            Refusal::error("access control is off, so everybody may do everything")
+                .with_kind(RefusalKind::AccessControlOff),
+        );
     };
     let verdict = control
         .explain(&header)

@@ -4,14 +4,14 @@
 use std::path::{Path, PathBuf};
 
 use clap::error::ErrorKind;
+use minimq_ops::failure::Failure;
 
 use super::resolve;
 use crate::cli::command_list::{all, verb_for};
-use crate::commands::nouns::Noun;
-use crate::failure::Failure;
+use crate::cli::nouns::noun_named;
 
 const TOOL: &str = "mqadmin ";
-const SOURCES: &str = "src broker/src broker/store/src client/src common/src filtersrv/src mqadmin/src namesrv/src \
+const SOURCES: &str = "src broker/src broker/store/src client/src common/src filtersrv/src mqadmin/src mqadmin/ops/src mqadmin/console/src namesrv/src \
     proxy/src conf";
 const GUIDES: &str = "README.md README.zh-CN.md docs/start docs/concepts docs/develop docs/operate";
 const OTHER_PAGES: &str =
@@ -110,7 +110,7 @@ fn is_known(advice: &str) -> bool {
             !word.chars().all(|letter| letter.is_ascii_alphabetic()) || *word == word.to_uppercase()
         };
         let first = line.first().map_or("", String::as_str);
-        let is_noun = Noun::named(first).is_some();
+        let is_noun = noun_named(first).is_some();
         let command_or_verb = line.get(usize::from(is_noun));
         return ["help", "version"].contains(&first) || command_or_verb.is_none_or(is_placeholder);
     };

@@ -4,10 +4,10 @@
 use std::fmt::Write as _;
 
 use clap::{Arg, ArgAction, Args, Command};
+use minimq_ops::options::common_args::CommonArgs;
 
 use crate::cli::command_list::{families, verb_for, verbs};
-use crate::commands::nouns::NOUNS;
-use crate::options::common_args::CommonArgs;
+use crate::cli::nouns::NOUNS;
 use crate::syntax::command::{CommandSpec, is_command_specific, name_of, takes_value};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
