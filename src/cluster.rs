@@ -10,6 +10,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
+pub(crate) use catalog::CatalogMode;
+use control::RoleCommand;
+pub use control::{Role, RoleError};
 use minimq_common::config::{Invalid, Sources};
 use tokio::sync::{mpsc, oneshot};
 
@@ -18,12 +21,8 @@ use crate::defaults::broker_name;
 use crate::error::ClusterError;
 use crate::key_values::Settings;
 use crate::ports::Ports;
+use crate::roles::{filter_servers, name_servers};
 use crate::security::{self, Security};
-use crate::{filter_servers, name_servers};
-use control::RoleCommand;
-
-pub(crate) use catalog::CatalogMode;
-pub use control::{Role, RoleError};
 
 /// The settings of a cluster. [`Cluster::builder`] creates them.
 #[derive(Debug, Clone)]

@@ -17,13 +17,14 @@ use minimq_ops::setup::Setup;
 use minimq_protocol::gateway::ACCESS_ADDRESS;
 
 use crate::cluster::{CatalogMode, Cluster, ClusterBuilder};
-use crate::console::{Console, start_console};
 use crate::data::Data;
 use crate::key_values::parse_key_value;
 use crate::node::{self, NodeCommand};
 use crate::ports::Ports;
+use crate::roles::console::{Console, start_console};
+use crate::roles::{filter_servers, proxy};
 use crate::security::Security;
-use crate::{demo, filter_servers, probe, proxy};
+use crate::{demo, probe};
 
 /// The brokers' ports follow the name server's in steps of 10, so `--port` must leave room for them.
 const MAX_PORT: i64 = u16::MAX as i64 - 10 * MAX_BROKERS;
@@ -91,7 +92,7 @@ struct Options {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=3))]
     name_servers: u8,
     /// Give an existing data folder a catalog, as a new one has: topics, groups, users, quotas and filters are then
-    /// defined once for all brokers. The folder keeps its catalog at later starts, and no longer works with 0.1.3.
+    /// defined once for all brokers. The folder keeps its catalog at later starts.
     #[arg(long)]
     catalog: bool,
     /// Give a new data folder no catalog: each broker keeps its own settings, as in RocketMQ.

@@ -28,18 +28,15 @@
 
 mod cluster;
 pub mod command_line;
-mod console;
 mod data;
 mod defaults;
 mod demo;
 mod error;
-mod filter_servers;
 mod key_values;
-mod name_servers;
 mod node;
 mod ports;
 mod probe;
-mod proxy;
+mod roles;
 mod security;
 
 pub use cluster::{Cluster, ClusterBuilder, Role, RoleError};

@@ -18,8 +18,9 @@ use tokio::time::Instant;
 
 use crate::archive_restore::restore_archive;
 use crate::base::{Environment, name_servers_of};
-use crate::config::{BrokerConfig, BrokerSources, Program, StoreAccess, help};
+use crate::config::{BrokerConfig, Program, help};
 use crate::ha::Role;
+use crate::key_sources::{BrokerSources, StoreAccess};
 use crate::local_brokers::LocalBrokers;
 use crate::opening::repair_journal;
 use crate::services::Broker;
@@ -180,11 +181,9 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
     if arguments.restore_archive {
         return restore(config);
     }
-    // Without a configuration file, run-time changes are saved in the store. Load again to save the list of those to
-    // ignore (`config/upgrade.rs`). A store of RocketMQ's DLedger mode is unsupported, and must not be modified.
-    let config = match arguments.options.config_file.is_none()
-        && start_check::refuse_dledger(&config.get()).is_ok()
-    {
+    // Load again, so that a new store gets its file of altered keys. A store of RocketMQ's DLedger mode is unsupported,
+    // and must not be modified.
+    let config = match start_check::refuse_dledger(&config.get()).is_ok() {
         true => load_config(&arguments.options, StoreAccess::Write)?,
         false => config,
     };

@@ -4,7 +4,8 @@
 //! diagram. From the bottom:
 //!
 //! 0. Foundations: `config`, `base` (utilities), `statistics`, `selector` (message filters) and `state` (the tables of
-//!    topics, groups, offsets and other metadata).
+//!    topics, groups, offsets and other metadata). `migrate` reads the small files of earlier releases, and
+//!    `key_sources` merges the sources of the configuration.
 //! 1. Storage: `log` records every metadata change in the commit log. `archive_reads` reads messages from the archive,
 //!    the long-term storage in S3 or a folder.
 //! 2. Services: `clients`, `quota`, `metadata` (topics and groups), `waiting` (delayed messages), `transaction`,
@@ -66,7 +67,7 @@
 //! - In `catalog`, an entry is *pending* while it cannot be fully applied, and the *verdict* says whether the name
 //!   servers' catalog continues the local copy.
 //! - A *broker key* (or *cluster key*) is a configuration key that the catalog sets for brokers. Such keys form an
-//!   *overlay*, which hides the local values.
+//!   *overlay*, which hides the local values, except for those that `mqadmin broker alter` has *altered*.
 //!
 //! Consuming:
 //!
@@ -159,12 +160,14 @@ mod dedup;
 mod ha;
 mod health;
 mod hosted;
+mod key_sources;
 mod lag;
 mod listeners;
 mod local_brokers;
 mod log;
 mod metadata;
 mod metrics;
+mod migrate;
 mod opening;
 mod produce;
 mod quota;
@@ -187,9 +190,9 @@ mod waiting;
 pub use archive_restore::restore_archive;
 pub use base::{Environment, StartError, Timings};
 pub use command_line::{InnerProxy, StartProxy, run, run_with, run_with_proxy};
-pub use config::sources::{BrokerSources, Program, StoreAccess};
-pub use config::{BrokerConfig, USERS_REVISION_FILE, own_account, users_folder};
+pub use config::{BrokerConfig, Program, USERS_REVISION_FILE, own_account, users_folder};
 pub use hosted::Membership;
+pub use key_sources::{BrokerSources, StoreAccess};
 pub use local_brokers::LocalBrokers;
 pub use opening::repair_journal;
 pub use requests::access::allowed_send;

@@ -9,6 +9,8 @@ const ORDER: &[&str] = &[
     "statistics",
     "selector",
     "state",
+    "migrate",
+    "key_sources",
     "log/records",
     "log/exports",
     "log/journal",

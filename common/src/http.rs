@@ -1,144 +1,79 @@
-//! A small HTTP/1.1 server for built-in pages such as metrics and health checks. Each connection carries one request.
-//! Every part of a request has a size limit; the caller sets a time limit.
+//! Serves built-in pages, such as metrics and the console, with hyper. Each connection carries one request. Every part
+//! of a request has a size limit; the caller sets a time limit.
 
+use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use http::StatusCode;
+use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use http::{HeaderValue, Method};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::{Body, Bytes, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
 use minimq_remoting::tls::Acceptor;
 use minimq_remoting::{ClientAuth, ServerTls, Stream, TlsError, TlsMode};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use parking_lot::Mutex;
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
 use crate::unidentified::{EvictionToken, UnidentifiedConnections};
 
 /// The maximum size of a request's head, in bytes.
 const MAX_HEAD: usize = 64 * 1024;
-const MAX_HEADERS: usize = 100;
 /// How many bytes of an invalid or oversized request are still read and discarded. A browser shows the refusal only
 /// after it has sent its whole request.
 const MAX_DRAINED_BYTES: u64 = 64 << 20;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Debug, Clone, Default)]
-pub struct Request {
-    /// `GET`, `POST`, …
-    pub method: String,
-    /// The path, without what follows `?`.
-    pub path: String,
-    /// What follows `?`.
-    pub query: String,
-    pub body: Vec<u8>,
-    headers: Vec<(String, String)>,
+pub type Request = http::Request<Bytes>;
+pub type Response = http::Response<Bytes>;
+
+/// Whether the method is read-only: `GET` or `HEAD`.
+pub fn only_reads(request: &Request) -> bool {
+    matches!(*request.method(), Method::GET | Method::HEAD)
 }
 
-impl Request {
-    /// Whether the method is read-only: `GET` or `HEAD`.
-    #[must_use]
-    pub fn reads(&self) -> bool {
-        matches!(self.method.as_str(), "GET" | "HEAD")
-    }
-
-    pub fn headers(&self, name: &str) -> impl Iterator<Item = &str> {
-        let has_name = move |(known, _): &&(String, String)| known.eq_ignore_ascii_case(name);
-        self.headers
-            .iter()
-            .filter(has_name)
-            .map(|(_, value)| &**value)
-    }
-
-    #[must_use]
-    pub fn with_header(mut self, name: &str, value: &str) -> Self {
-        self.headers.push((name.to_owned(), value.to_owned()));
-        self
-    }
-
-    fn from_head(head: &httparse::Request<'_, '_>) -> Self {
-        let target = head.path.unwrap_or_default();
-        let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let name_and_value = |header: &httparse::Header<'_>| {
-            let value = String::from_utf8_lossy(header.value).into_owned();
-            (header.name.to_owned(), value)
-        };
-        Self {
-            method: head.method.unwrap_or_default().to_owned(),
-            path: path.to_owned(),
-            query: query.to_owned(),
-            body: Vec::new(),
-            headers: head.headers.iter().map(name_and_value).collect(),
-        }
-    }
-
-    /// The length of the body, 0 without a `Content-Length`. `None` for a chunked body, or an invalid or repeated
-    /// length.
-    fn body_length(&self) -> Option<usize> {
-        if self.headers("Transfer-Encoding").next().is_some() {
-            return None;
-        }
-        let mut lengths = self.headers("Content-Length");
-        match lengths.next() {
-            None => Some(0),
-            Some(length) => length.parse().ok().filter(|_| lengths.next().is_none()),
-        }
-    }
+/// The values of a header. One that is not ASCII counts as empty.
+pub fn header_values<'r>(
+    request: &'r Request,
+    name: &str,
+) -> impl Iterator<Item = &'r str> + use<'r> {
+    let values = request.headers().get_all(name).into_iter();
+    values.map(|value| value.to_str().unwrap_or_default())
 }
 
-/// An HTTP response with a text body.
-#[derive(Debug, Clone)]
-pub struct Response {
-    /// The status code and reason, such as `200 OK`.
-    pub status: &'static str,
-    /// Headers other than the length.
-    pub headers: Vec<(&'static str, &'static str)>,
-    pub body: String,
+pub fn response(
+    status: StatusCode,
+    content_type: &'static str,
+    body: impl Into<Bytes>,
+) -> Response {
+    let mut response = Response::new(body.into());
+    *response.status_mut() = status;
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
 }
 
-impl Response {
-    /// An answer with this `Content-Type`.
-    pub fn new(status: &'static str, content_type: &'static str, body: impl Into<String>) -> Self {
-        Self {
-            status,
-            headers: vec![("Content-Type", content_type)],
-            body: body.into(),
-        }
-    }
-
-    pub fn text(status: &'static str, body: impl Into<String>) -> Self {
-        Self::new(status, "text/plain; charset=utf-8", body)
-    }
+pub fn text(status: StatusCode, body: impl Into<Bytes>) -> Response {
+    response(status, "text/plain; charset=utf-8", body)
 }
 
-/// Like [`Response`], but the body may also be a binary file to download.
-#[derive(Debug, Clone)]
-pub struct Reply {
-    /// The status and the headers. Its body is unused.
-    head: Response,
-    file_name: Option<String>,
-    body: Vec<u8>,
-}
-
-impl Reply {
-    /// A file that browsers save, with the status and the headers of `head`. In `name`, every character except letters,
-    /// digits, `-` and `.` becomes `_`, so the name cannot end the header or name a folder.
-    #[must_use]
-    pub fn file(head: Response, name: &str, body: Vec<u8>) -> Self {
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-.".contains(c);
-        Self {
-            head,
-            file_name: Some(name.replace(|c| !is_plain(c), "_")),
-            body,
-        }
-    }
-}
-
-impl From<Response> for Reply {
-    fn from(mut head: Response) -> Self {
-        Self {
-            body: std::mem::take(&mut head.body).into_bytes(),
-            file_name: None,
-            head,
-        }
-    }
+/// Makes browsers save the body as a file. In `name`, every character except letters, digits, `-` and `.` becomes `_`,
+/// so the name cannot end the header or name a folder.
+pub fn as_download(mut response: Response, name: &str) -> Response {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-.".contains(c);
+    let value = format!(
+        "attachment; filename=\"{}\"",
+        name.replace(|c| !is_plain(c), "_")
+    );
+    let value = HeaderValue::try_from(value).expect("the name has only plain characters");
+    response.headers_mut().insert(CONTENT_DISPOSITION, value);
+    response
 }
 
 /// Serves the connections of one port: does the TLS handshake, and limits the number of connections that have not sent
@@ -195,20 +130,6 @@ impl HttpAcceptor {
         F: Future<Output = Response>,
         A: FnOnce(Request) -> F,
     {
-        self.reply(stream, max_body, answer)
-    }
-
-    /// As [`HttpAcceptor::exchange`], for answers that may be files.
-    pub fn reply<F, A>(
-        &mut self,
-        stream: TcpStream,
-        max_body: usize,
-        answer: A,
-    ) -> impl Future<Output = io::Result<()>> + use<F, A>
-    where
-        F: Future<Output: Into<Reply>>,
-        A: FnOnce(Request) -> F,
-    {
         let (tls, eviction) = (self.tls.clone(), self.awaiting_request.add());
         // The acceptor evicts this connection by cancelling the token, which ends the future below. The acceptor holds
         // the token weakly, so it can evict only while `eviction` lives. `cancellation` is a clone of the token and not
@@ -230,126 +151,66 @@ impl HttpAcceptor {
     }
 }
 
-/// Serves one request without an `HttpAcceptor`, and so without TLS or eviction. `max_body` is the limit of a body in
-/// bytes.
-///
-/// # Errors
-/// The connection failed.
-pub async fn exchange<F>(
-    stream: TcpStream,
-    max_body: usize,
-    answer: impl FnOnce(Request) -> F,
-) -> io::Result<()>
-where
-    F: Future<Output = Response>,
-{
-    exchange_on(
-        Stream::Plain(stream),
-        EvictionToken::default(),
-        max_body,
-        answer,
-    )
-    .await
-}
-
-async fn exchange_on<F>(
+async fn exchange_on<F: Future<Output = Response>>(
     mut stream: Stream,
     eviction: EvictionToken,
     max_body: usize,
     answer: impl FnOnce(Request) -> F,
-) -> io::Result<()>
-where
-    F: Future<Output: Into<Reply>>,
-{
-    let request_or_refusal = match read_request(&mut stream, max_body).await? {
-        None => return Ok(()),
-        Some(read) => read,
-    };
-    // For a valid request, `then_some` drops `eviction`, so the acceptor can no longer evict the connection. After a
-    // refusal, the connection stays evictable while its input is drained.
-    let _evictable_while_draining = request_or_refusal.is_err().then_some(eviction);
-    let is_refused = request_or_refusal.is_err();
-    let with_body = request_or_refusal
-        .as_ref()
-        .is_ok_and(|request| request.method != "HEAD")
-        || is_refused;
-    let reply: Reply = match request_or_refusal {
-        Ok(request) => answer(request).await.into(),
-        Err(refusal) => refusal.into(),
-    };
-    let mut text = format!("HTTP/1.1 {}\r\n", reply.head.status);
-    for (name, value) in &reply.head.headers {
-        text.push_str(&format!("{name}: {value}\r\n"));
-    }
-    if let Some(name) = &reply.file_name {
-        text.push_str(&format!(
-            "Content-Disposition: attachment; filename=\"{name}\"\r\n"
-        ));
-    }
-    let length = reply.body.len();
-    text.push_str(&format!(
-        "Content-Length: {length}\r\nConnection: close\r\n\r\n"
-    ));
-    stream.write_all(text.as_bytes()).await?;
-    if with_body {
-        stream.write_all(&reply.body).await?;
-    }
-    stream.shutdown().await?;
+) -> io::Result<()> {
+    // A valid request takes both, and drops `eviction`, so that the acceptor can no longer evict the connection.
+    let unanswered = Mutex::new(Some((answer, eviction)));
+    let service = service_fn(|request: http::Request<Incoming>| async {
+        let (head, body) = request.into_parts();
+        let response = match read_body(body, max_body).await {
+            Ok(body) => {
+                let (answer, _) = unanswered
+                    .lock()
+                    .take()
+                    .expect("a connection has one request");
+                answer(Request::from_parts(head, body)).await
+            }
+            Err(refusal) => refusal,
+        };
+        Ok::<_, Infallible>(response.map(Full::new))
+    });
+    let served = http1::Builder::new()
+        .keep_alive(false)
+        .half_close(true)
+        .title_case_headers(true)
+        .max_buf_size(MAX_HEAD)
+        .serve_connection(TokioIo::new(&mut stream), service)
+        .await;
+    let is_refused = unanswered.lock().is_some();
     if is_refused {
+        // The peer of an answer that hyper has written itself waits for the end of the stream.
+        let _ = tokio::io::AsyncWriteExt::shutdown(&mut stream).await;
         tokio::io::copy(&mut stream.take(MAX_DRAINED_BYTES), &mut tokio::io::sink()).await?;
+        return Ok(());
     }
-    Ok(())
+    served.map_err(io::Error::other)
 }
 
-/// Returns `Some(Err(response))` for an invalid request, and `None` if the client closed the connection before the
-/// request was complete.
-async fn read_request(
-    stream: &mut Stream,
-    max_body: usize,
-) -> io::Result<Option<Result<Request, Response>>> {
-    let mut bytes = Vec::new();
-    let (mut request, head_len) = loop {
-        let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
-        let mut parsed = httparse::Request::new(&mut headers);
-        match parsed.parse(&bytes) {
-            Ok(httparse::Status::Complete(head_len)) => {
-                break (Request::from_head(&parsed), head_len);
-            }
-            Ok(httparse::Status::Partial) if bytes.len() < MAX_HEAD => {}
-            Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
-                let text = format!("at most {MAX_HEAD} bytes and {MAX_HEADERS} headers are read\n");
-                let status = "431 Request Header Fields Too Large";
-                return Ok(Some(Err(Response::text(status, text))));
-            }
-            Err(_) => {
-                let text = "this is no HTTP request\n";
-                return Ok(Some(Err(Response::text("400 Bad Request", text))));
-            }
-        }
-        if stream.read_buf(&mut bytes).await? == 0 {
-            return Ok(None);
-        }
+async fn read_body(body: Incoming, max_body: usize) -> Result<Bytes, Response> {
+    let too_large = || {
+        text(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            format!("a body has at most {max_body} bytes here\n"),
+        )
     };
-    let Some(length) = request.body_length() else {
-        let text = "say with one Content-Length how long the body is\n";
-        return Ok(Some(Err(Response::text("411 Length Required", text))));
-    };
-    if length > max_body {
-        let text = format!("a body has at most {max_body} bytes here\n");
-        return Ok(Some(Err(Response::text("413 Content Too Large", text))));
+    if body.size_hint().lower() > max_body as u64 {
+        return Err(too_large());
     }
-    request.body = bytes.split_off(head_len);
-    while request.body.len() < length {
-        if stream.read_buf(&mut request.body).await? == 0 {
-            return Ok(None);
-        }
+    match Limited::new(body, max_body).collect().await {
+        Ok(collected) => Ok(collected.to_bytes()),
+        Err(error) if error.is::<http_body_util::LengthLimitError>() => Err(too_large()),
+        Err(error) => Err(text(StatusCode::BAD_REQUEST, format!("{error}\n"))),
     }
-    request.body.truncate(length);
-    Ok(Some(Ok(request)))
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncWriteExt;
+
     use super::*;
 
     /// Sends these bytes to a server that answers with what it received, and returns the answer.
@@ -360,15 +221,19 @@ mod tests {
             .unwrap();
         let (stream, _) = listener.accept().await.unwrap();
         let echo = |request: Request| async move {
-            let body = String::from_utf8_lossy(&request.body).into_owned();
-            let text = format!(
-                "{} {} {} {body}",
-                request.method, request.path, request.query
+            let body = String::from_utf8_lossy(request.body()).into_owned();
+            let (path, query) = (
+                request.uri().path(),
+                request.uri().query().unwrap_or_default(),
             );
-            Response::text("200 OK", text)
+            text(
+                StatusCode::OK,
+                format!("{} {path} {query} {body}", request.method()),
+            )
         };
         let max_body = 10;
-        let server_side = exchange(stream, max_body, echo);
+        let mut acceptor = HttpAcceptor::default();
+        let server_side = acceptor.exchange(stream, max_body, echo);
         let client_side = async {
             client.write_all(sent).await.unwrap();
             let mut answer = String::new();
@@ -399,10 +264,7 @@ mod tests {
     #[tokio::test]
     async fn what_is_wrong_or_too_long_is_refused_with_the_reason() {
         let long_head = [b"GET / HTTP/1.1\r\nA: ".as_slice(), &[b'a'; MAX_HEAD]].concat();
-        let many_headers = format!(
-            "GET / HTTP/1.1\r\n{}\r\n",
-            "A: a\r\n".repeat(MAX_HEADERS + 1)
-        );
+        let many_headers = format!("GET / HTTP/1.1\r\n{}\r\n", "A: a\r\n".repeat(101));
         for (sent, status) in [
             (b"\x00\x00\x01".as_slice(), "400 "),
             (&long_head, "431 "),
@@ -411,14 +273,14 @@ mod tests {
                 b"POST / HTTP/1.1\r\nContent-Length: 11\r\n\r\n12345678901",
                 "413 ",
             ),
-            (b"POST / HTTP/1.1\r\nContent-Length: -1\r\n\r\n", "411 "),
+            (b"POST / HTTP/1.1\r\nContent-Length: -1\r\n\r\n", "400 "),
             (
-                b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n",
-                "411 ",
+                b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\nb\r\n12345678901\r\n0\r\n\r\n",
+                "413 ",
             ),
             (
                 b"POST / HTTP/1.1\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\n12",
-                "411 ",
+                "400 ",
             ),
         ] {
             let answer = answer(sent).await;

@@ -51,6 +51,7 @@ pub mod ticks;
 pub mod tls;
 pub mod unidentified;
 pub mod user_text;
+pub mod yaml;
 
 pub use acl::AclFileError;
 pub use atomic_file::AtomicFileError;

@@ -13,12 +13,16 @@ const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 /// A text that is not in this format.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: `{text}` is not a \\uXXXX escape (four hexadecimal digits are needed)")]
-pub struct PropertiesError {
-    /// Line of the file, counted from 1.
-    pub line: usize,
-    /// The wrong escape.
-    pub text: String,
+pub enum PropertiesError {
+    #[error("line {line}: `{text}` is not a \\uXXXX escape (four hexadecimal digits are needed)")]
+    Escape {
+        /// Line of the file, counted from 1.
+        line: usize,
+        /// The wrong escape.
+        text: String,
+    },
+    #[error(transparent)]
+    NotText(#[from] user_text::NotUtf8),
 }
 
 /// One `key=value`, as read.
@@ -61,10 +65,11 @@ impl PropertiesFile {
     /// Parses a file or a request body.
     ///
     /// # Errors
-    /// Four hexadecimal digits are missing after `\u`. This format has no other errors.
+    /// Four hexadecimal digits are missing after `\u`. Or the bytes are no text.
     pub fn parse(bytes: &[u8]) -> Result<Self, PropertiesError> {
         let byte_order_mark = bytes.starts_with(BYTE_ORDER_MARK.as_bytes());
         let bytes = user_text::decode(bytes);
+        user_text::refuse_zero_bytes(&bytes)?;
         let (text, latin1) = match std::str::from_utf8(&bytes) {
             Ok(text) => (text.to_owned(), false),
             Err(_) => (bytes.iter().map(|&b| char::from(b)).collect(), true),
@@ -394,7 +399,7 @@ fn unescape(text: &str, line: usize) -> Result<String, PropertiesError> {
                         .then(|| u16::from_str_radix(&digits, 16).ok())
                         .flatten();
                     let Some(unit) = unit else {
-                        return Err(PropertiesError {
+                        return Err(PropertiesError::Escape {
                             line,
                             text: format!("\\u{digits}"),
                         });
@@ -419,8 +424,9 @@ fn unescape(text: &str, line: usize) -> Result<String, PropertiesError> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn pairs(text: &str) -> Vec<(String, String)> {
         let file = PropertiesFile::parse(text.as_bytes()).unwrap();
@@ -497,7 +503,7 @@ mod tests {
         let error = PropertiesFile::parse(b"a=b\n\nc=\\u12g4\n").unwrap_err();
         assert_eq!(
             error,
-            PropertiesError {
+            PropertiesError::Escape {
                 line: 3,
                 text: "\\u12g4".into()
             }

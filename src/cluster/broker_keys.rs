@@ -14,6 +14,7 @@ use crate::defaults::broker_name;
 use crate::error::ClusterError;
 use crate::key_values::{Settings, setting};
 use crate::ports::Ports;
+use crate::roles::broker::{Presets, placement};
 use crate::security;
 
 pub(super) struct BrokerPlan<'a> {
@@ -92,30 +93,25 @@ impl ClusterBuilder {
         } else {
             "ASYNC_MASTER"
         };
-        let mut presets = vec![
-            setting("brokerName", name),
-            setting("namesrvAddr", &plan.name_servers),
-            setting("bindAddress", self.host),
-            setting("brokerIP1", self.advertised_host()),
-            setting("listenPort", self.ports.broker(plan.index)),
-            setting("grpcServerPort", self.ports.proxy()),
-            setting("storePathRootDir", root.display()),
-            setting(
-                "archiveLocation",
-                plan.folder.join(ARCHIVE_FOLDER).display(),
-            ),
-            setting("mappedFileSizeCommitLog", self.commit_log_file_size()),
-            setting("traceTopicEnable", true),
-            setting("autoDeleteUnusedStats", true),
-            setting("metricsPromExporterPort", plan.metrics_port),
+        let mut presets = Presets {
+            set: &name,
+            advertised_host: self.advertised_host().to_string(),
+            proxy_port: self.ports.proxy(),
+            metrics_port: plan.metrics_port,
+            log_file_size: self.commit_log_file_size(),
+            archive: Some(plan.folder.join(ARCHIVE_FOLDER)),
+        }
+        .settings();
+        let listen = (self.host, self.ports.broker(plan.index)).into();
+        presets.extend(placement(listen, &root, &plan.name_servers));
+        presets.extend([
             // A development machine's disk may be nearly full, so the brokers ignore the percentage in use. Instead,
             // the cluster requires a minimum of free space when it starts.
             setting("diskSpaceWarningLevelRatio", 100),
             setting("diskSpaceCleanForciblyRatio", 100),
             setting("brokerRole", role),
             setting("enableControllerMode", self.elects_masters()),
-            setting("logLevel", "warn"),
-        ];
+        ]);
         if self.data == Data::Temporary {
             // No later start opens this folder, so a sync would protect nothing.
             presets.push(setting("flushDiskType", "ASYNC_FLUSH"));

@@ -12,7 +12,7 @@ use super::broker_keys::BrokerPlan;
 use crate::data::{DataError, DataFolder};
 use crate::defaults::broker_name;
 use crate::error::ClusterError;
-use crate::name_servers;
+use crate::roles::name_servers;
 use crate::security::Security;
 
 /// Marks a data folder that has a catalog. Every later start then enables catalog storage in the name servers.

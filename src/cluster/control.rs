@@ -15,7 +15,7 @@ use super::slot::Slot;
 use super::{Cluster, ClusterBuilder};
 use crate::defaults::DRAIN_TIMEOUT;
 use crate::error::ClusterError;
-use crate::name_servers;
+use crate::roles::name_servers;
 
 /// How long a starting name server waits for the brokers to register, and how long a starting filter server waits to be
 /// registered. The wait is limited, because the other roles may be stopped, or be electing a master.

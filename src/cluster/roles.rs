@@ -5,8 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use minimq_broker::{Broker, BrokerConfig, Environment, LocalBrokers, Running, StoreAccess};
-use minimq_protocol::report::health::Deployment;
+use minimq_broker::{BrokerConfig, LocalBrokers, Running, StoreAccess};
 use minimq_remoting::LocalServer;
 
 use super::broker_keys::BrokerPlan;
@@ -17,7 +16,9 @@ use crate::defaults::{DRAIN_TIMEOUT, broker_name};
 use crate::error::ClusterError;
 use crate::key_values::Settings;
 use crate::ports::internal_ip;
-use crate::{filter_servers, name_servers, proxy, security};
+use crate::roles::broker::{self, Host};
+use crate::roles::{filter_servers, name_servers, proxy};
+use crate::security;
 
 const SLAVE_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -186,9 +187,9 @@ impl Roles {
         }
         let mut stopped = Ok(());
         for broker in first.into_iter().chain(last) {
-            if let Err(error) = broker.stop().await {
+            if let Err(error) = broker::stop(broker).await {
                 tracing::error!(%error, "a broker did not close cleanly");
-                stopped = Err(format!("the store did not close cleanly: {error}"));
+                stopped = Err(error);
             }
         }
         for name_server in self.name_servers.into_iter().filter_map(Slot::into_running) {
@@ -326,14 +327,12 @@ impl ClusterBuilder {
                 tracing::warn!("{warning}");
             }
         }
-        let mut environment = Environment::default();
-        environment.preferred_port = port;
-        let started = Broker::start_in(config, environment, |_recovery_progress| {}).await;
-        let running = started.map_err(|source| self.broker_start_error(index, source))?;
-        // The default deployment tells tools that `minimq` hosts the broker, and that there are no peer nodes.
-        running.declare_deployment(Deployment::default());
-        roles.local_brokers.add(&running);
-        Ok(running)
+        let host = Host {
+            previous_port: port,
+            ..Host::default()
+        };
+        let started = broker::start(config, host, &roles.local_brokers).await;
+        started.map_err(|source| self.broker_start_error(index, source))
     }
 
     pub(super) fn start_filter_server(

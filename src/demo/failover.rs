@@ -13,8 +13,8 @@ use minimq_protocol::body::MASTER_ID;
 
 use super::seen::{body, consumer_from_beginning, start_recording};
 use super::{check, error_text};
-use crate::name_servers;
 use crate::ports::Ports;
+use crate::roles::name_servers;
 
 const TOPIC: &str = "DemoFailover";
 /// How long the application sends before the kill, and again after the failover.

@@ -13,7 +13,7 @@ use super::files::{Readers, replace_file};
 use super::options::Options;
 use super::peers::NodeTopology;
 use crate::data::{ARCHIVE_FOLDER, DataFolder};
-use crate::name_servers;
+use crate::roles::name_servers;
 
 const NODE_FILE: &str = "node.properties";
 /// The subfolder by which a broker's store is recognized.

@@ -11,8 +11,8 @@ use minimq_protocol::gateway::ACCESS_ADDRESS;
 
 use super::key::RotationStep;
 use super::peers::{MAX_PORT, PeerList};
-use crate::filter_servers;
 use crate::key_values::parse_key_value;
+use crate::roles::filter_servers;
 
 #[derive(Debug, Args)]
 #[command(

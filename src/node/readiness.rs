@@ -16,7 +16,7 @@ use super::roles::Roles;
 use super::settings::Settings;
 use super::setup::Setup;
 use super::welcome;
-use crate::console::{Console, start_console};
+use crate::roles::console::{Console, start_console};
 
 const INTERVAL_WHILE_WAITING: Duration = Duration::from_millis(50);
 const INTERVAL_WHEN_READY: Duration = Duration::from_millis(500);

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_broker::{Broker, BrokerConfig, Environment, LocalBrokers};
+use minimq_broker::{BrokerConfig, LocalBrokers};
 use minimq_common::config::{Config, Origin};
 use minimq_namesrv::Ending;
 use minimq_protocol::report::health::{DismissalCause, Impact, ProblemKind, ProblemList};
@@ -15,7 +15,8 @@ use super::options::Options;
 use super::peers::NodeTopology;
 use super::settings::{MIN_IN_SYNC, Settings};
 use crate::defaults::DRAIN_TIMEOUT;
-use crate::{filter_servers, proxy};
+use crate::roles::broker::{self, Host};
+use crate::roles::{filter_servers, proxy};
 
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -154,14 +155,14 @@ impl<'s> Roles<'s> {
     }
 
     async fn start_broker(&mut self, config: Config<BrokerConfig>) -> Result<(), String> {
-        let proxy = self.proxy.as_ref().map(proxy::Running::monitored);
-        let mut environment = Environment::default();
-        environment.node_problems = Some(self.problems.subscribe());
-        let started = Broker::start_in(config, environment, |_recovery_progress| {}).await;
+        let host = Host {
+            deployment: self.settings.deployment(&self.broker_config),
+            problems: Some(self.problems.subscribe()),
+            proxy: self.proxy.as_ref(),
+            ..Host::default()
+        };
+        let started = broker::start(config, host, &self.local_brokers).await;
         let running = started.map_err(|error| format!("the broker does not start: {error}"))?;
-        running.watch_proxy(proxy);
-        running.declare_deployment(self.settings.deployment(&self.broker_config));
-        self.local_brokers.add(&running);
         self.broker = Some(running);
         self.apply_min_in_sync_replicas();
         Ok(())
@@ -238,10 +239,7 @@ impl<'s> Roles<'s> {
 
     async fn stop_broker(&mut self) -> Result<(), String> {
         match self.broker.take() {
-            Some(broker) => broker
-                .stop()
-                .await
-                .map_err(|error| format!("the store did not close cleanly: {error}")),
+            Some(running) => broker::stop(running).await,
             None => Ok(()),
         }
     }

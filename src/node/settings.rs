@@ -19,8 +19,10 @@ use super::options::{Options, remedy_for_derived};
 use super::peers::{NodeTopology, Peer};
 use crate::data::LOG_FILE_SIZE;
 use crate::key_values::{Settings as Pairs, setting};
-use crate::name_servers::{self, Group, Setup};
 use crate::ports::internal_ip;
+use crate::roles::broker::{Presets, placement};
+use crate::roles::name_servers;
+use crate::roles::name_servers::{Group, Setup};
 use crate::security;
 
 pub(super) const MIN_IN_SYNC: &str = "minInSyncReplicas";
@@ -100,43 +102,37 @@ impl Settings<'_> {
                 .into_iter()
                 .chain(node_ips),
         );
-        let mut defaults = vec![
-            setting("brokerName", &topology.set),
-            setting("brokerIP1", &topology.local_peer().host),
-            setting("grpcServerPort", ports.proxy()),
+        let mut defaults = Presets {
+            set: &topology.set,
+            advertised_host: topology.local_peer().host.clone(),
+            proxy_port: ports.proxy(),
+            metrics_port: ports.metrics(Some(0)),
+            log_file_size: LOG_FILE_SIZE,
+            archive: self.folder.local_archive(),
+        }
+        .settings();
+        defaults.extend([
             // Always start with a majority, because `quickFailover` takes effect only if this value is above 1 when the
             // broker starts. If new peers are still copying the log, the node lowers the value afterwards.
             setting(MIN_IN_SYNC, topology.majority()),
-            setting("mappedFileSizeCommitLog", LOG_FILE_SIZE),
-            setting("traceTopicEnable", true),
-            setting("autoDeleteUnusedStats", true),
-            setting("logLevel", "warn"),
             setting("trustedProxies", trusted_proxies.join(",")),
             setting("metricsExporterType", "PROM"),
-            setting("metricsPromExporterPort", ports.metrics(Some(0))),
-        ];
+        ]);
         if topology.listen.is_loopback() {
             defaults.push(setting("metricsPromExporterHost", topology.listen));
         }
-        defaults.extend(
-            self.folder
-                .local_archive()
-                .map(|archive| setting("archiveLocation", archive.display())),
-        );
         defaults
     }
 
     /// The broker keys that the operator cannot override.
     fn derived_broker_keys(&self) -> Pairs {
         let topology = &self.topology;
-        let mut derived = vec![
-            setting("namesrvAddr", topology.name_server_list()),
+        let listen = (topology.listen, topology.local_peer().ports().broker(0)).into();
+        let mut derived = placement(listen, &self.folder.store(), &topology.name_server_list());
+        derived.extend([
             setting("brokerId", topology.slot),
             setting("enableControllerMode", true),
-            setting("bindAddress", topology.listen),
-            setting("listenPort", topology.local_peer().ports().broker(0)),
-            setting("storePathRootDir", self.folder.store().display()),
-        ];
+        ]);
         derived.extend(self.tls_settings());
         derived.push(setting("authenticationEnabled", self.key.is_some()));
         if let Some(key) = &self.key {

@@ -10,7 +10,7 @@ use minimq_common::ready;
 use super::key::{ADMIN, admin_file, authorities_file};
 use super::peers::names;
 use super::settings::Settings;
-use crate::console::Console;
+use crate::roles::console::Console;
 
 pub(super) fn announce_start(settings: &Settings<'_>) {
     let topology = &settings.topology;

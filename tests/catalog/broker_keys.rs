@@ -1,10 +1,14 @@
 //! `cluster alter` and `broker alter` with separate brokers.
 
+use minimq_client::Client;
 use minimq_protocol::Command;
+use minimq_protocol::catalog::content::Content;
+use minimq_protocol::catalog::entries::BrokerKeyEntry;
+use minimq_protocol::catalog::map::Read;
 use minimq_protocol::code::request;
 
 use super::joining::assert_says;
-use crate::mqadmin::support::{WAIT, exit};
+use crate::mqadmin::support::{WAIT, exit, runtime};
 use crate::processes::{Account, Setup, TestCluster};
 
 fn value(cluster: &TestCluster, broker: &str, key: &str) -> String {
@@ -20,24 +24,21 @@ fn restart(cluster: &mut TestCluster, broker: &str) {
 }
 
 #[test]
-fn the_later_of_cluster_alter_and_broker_alter_counts_and_health_names_the_difference() {
+fn broker_alter_counts_until_it_is_unset_and_health_names_the_difference() {
     let mut cluster = Setup::sets("a").slaves(1).keys(["maxGroups=500"]).start();
     let slave = cluster.addr("a1").to_owned();
     let both =
         |cluster: &TestCluster| ["a", "a1"].map(|broker| value(cluster, broker, "maxTopics"));
     cluster.ok("cluster alter --set maxTopics=1000 --set maxInFlight=5");
-    let answer = cluster.ok(&format!(
+    cluster.ok(&format!(
         "broker alter {slave} --set maxTopics=2000 --set maxGroups=600"
     ));
-    assert_says(
-        &answer,
-        &["undoes this change of maxGroups", "command line"],
-    );
     assert_eq!(value(&cluster, "a1", "maxInFlight"), "5");
     restart(&mut cluster, "a1");
     cluster
         .program("a1")
-        .wait_for_output("maxGroups: this change has no effect");
+        .wait_for_output("command line: maxGroups: it has no effect");
+    assert_eq!(value(&cluster, "a1", "maxGroups"), "600");
     assert_eq!(both(&cluster), ["1000", "2000"]);
     let health = |cluster: &TestCluster| cluster.run("cluster health --stuck 1").out;
     assert_says(
@@ -45,14 +46,78 @@ fn the_later_of_cluster_alter_and_broker_alter_counts_and_health_names_the_diffe
         &["maxTopics of broker-a", &format!("2000 at {slave}")],
     );
 
-    cluster.ok("cluster alter --set maxTopics=1000");
-    assert_eq!(both(&cluster), ["1000", "1000"]);
-    restart(&mut cluster, "a1");
-    assert_eq!(both(&cluster), ["1000", "1000"]);
+    let refused = cluster.fails("cluster alter --set maxTopics=1500", exit::INCOMPLETE);
+    let unset = format!("broker alter {slave} --unset maxTopics");
+    assert_says(&refused, &["keeps its own maxTopics", &unset]);
+    assert_eq!(both(&cluster), ["1500", "2000"]);
+
+    cluster.ok(&format!("{unset} --unset maxGroups"));
+    assert_says(
+        &cluster.fails(&unset, exit::NOT_FOUND),
+        &["no change of maxTopics"],
+    );
+    for _ in ["at once", "after a restart"] {
+        assert_eq!(both(&cluster), ["1500", "1500"]);
+        assert_eq!(value(&cluster, "a1", "maxGroups"), "500");
+        restart(&mut cluster, "a1");
+    }
     assert!(!health(&cluster).contains("keys differ"));
 
     cluster.ok("cluster alter --unset maxTopics");
-    assert_eq!(both(&cluster), ["200000", "2000"]);
+    assert_eq!(both(&cluster), ["200000", "200000"]);
+}
+
+#[test]
+fn a_store_of_the_last_release_keeps_the_values_that_were_in_force() {
+    let mut cluster = Setup::sets("a").keys(["maxGroups=500"]).start();
+    cluster.ok("cluster alter --set maxTopics=1000 --set maxInFlight=5");
+    let config = std::path::PathBuf::from(value(&cluster, "a", "storePathRootDir")).join("config");
+    let mut catalog = Content::default();
+    catalog.update(runtime().block_on(async {
+        let client = Client::connect(&cluster.name_servers()).await.unwrap();
+        client
+            .admin()
+            .catalog_client("DefaultCluster")
+            .read(&Read::default())
+            .await
+            .unwrap()
+    }));
+    let at_ms = catalog
+        .get::<BrokerKeyEntry>("maxTopics")
+        .unwrap()
+        .unwrap()
+        .at_ms;
+    cluster.stop("a");
+    std::fs::remove_file(config.join("altered.properties")).unwrap();
+    for (file, text) in [
+        (
+            "broker.properties",
+            "maxTopics=2000\nmaxInFlight=6\nmaxGroups=600\nmaxOffsets=7000\nfileReservedTime=1\n",
+        ),
+        (
+            "overrides.properties",
+            &format!("maxTopics={at_ms}\nmaxInFlight=1\n"),
+        ),
+        ("ignored.properties", "fileReservedTime=1\n"),
+    ] {
+        std::fs::write(config.join(file), text).unwrap();
+    }
+    cluster.start("a");
+    cluster.settle();
+    for _ in ["migrated", "after a restart"] {
+        let keys = [
+            "maxTopics",
+            "maxInFlight",
+            "maxGroups",
+            "maxOffsets",
+            "fileReservedTime",
+        ];
+        assert_eq!(
+            keys.map(|key| value(&cluster, "a", key)),
+            ["2000", "5", "500", "7000", "72"]
+        );
+        restart(&mut cluster, "a");
+    }
 }
 
 #[test]

@@ -31,7 +31,7 @@ const WAYS: [(Way, &str, &str); 5] = [
     (Way::File, "transactionCheckMax", "broker.conf:1"),
     (Way::Variable, "maxTopics", "environment MINIMQ_MAXTOPICS"),
     (Way::Option, "maxGroups", "command line"),
-    (Way::BrokerAlter, "maxQueueLocks", "broker.properties:1"),
+    (Way::BrokerAlter, "maxQueueLocks", "broker alter"),
     (Way::ClusterAlter, "fileReservedTime", "cluster alter"),
 ];
 
@@ -216,10 +216,11 @@ fn an_upgrade_names_the_ignored_keys_that_could_cost_messages_and_obeys_the_othe
     machines.launch(vec![
         machines.laptop_command(&format!("--no-catalog {SMALL_LOG}")),
     ]);
-    machines.unsigned("broker alter broker-a --set fileReservedTime=1 --set maxGroups=168");
     machines.node(0).stop();
-    // Without this file, the store is as an earlier release leaves it.
-    std::fs::remove_file(machines.path("data-0/broker-a/config/ignored.properties")).unwrap();
+    // Without this file, the store is as 0.1.5 leaves it.
+    std::fs::remove_file(machines.path("data-0/broker-a/config/altered.properties")).unwrap();
+    let saved = machines.path("data-0/broker-a/config/broker.properties");
+    std::fs::write(saved, "fileReservedTime=1\nmaxGroups=168\n").unwrap();
     std::fs::write(
         machines.path("broker.conf"),
         "brokerName=shop\ndiskSpaceCleanForciblyRatio=10\narchiveLocation=elsewhere\n",
@@ -228,12 +229,15 @@ fn an_upgrade_names_the_ignored_keys_that_could_cost_messages_and_obeys_the_othe
     let mut command = machines.laptop_command(&format!("--config broker.conf {SMALL_LOG}"));
     command.env("MINIMQ_MAPPEDFILESIZECONSUMEQUEUE", "2000");
     machines.launch(vec![command]);
+    machines
+        .node(0)
+        .wait_for_output("fileReservedTime: it has no effect");
     machines.undergo(Event::Restart, Deployment::Laptop);
 
     let keys = machines.first_broker_keys();
     assert_eq!(keys["maxGroups"], "168");
+    assert_ne!(keys["fileReservedTime"], "1");
     for (key, ignored) in [
-        ("fileReservedTime", "1"),
         ("brokerName", "shop"),
         ("diskSpaceCleanForciblyRatio", "10"),
         ("archiveLocation", "elsewhere"),

@@ -31,12 +31,6 @@ fn start(program: &str, store: &Path, name_servers: &str, settings: &[&str]) -> 
     Program::start(keys.with(settings).command(program))
 }
 
-/// Whether the release keeps its tables in the log. Timers and receiving came with that.
-fn has_journal() -> bool {
-    let keys = Command::new(released()).arg("-p").output().unwrap().stdout;
-    String::from_utf8_lossy(&keys).contains("timerWheelEnable")
-}
-
 /// Checks every record of a store whose broker has stopped.
 fn assert_undamaged(store: &Path) {
     let mut verify = Command::new(env!("CARGO_BIN_EXE_mqadmin"));
@@ -103,21 +97,15 @@ async fn upgrade(order: [usize; 3], takes_turns: bool) {
         .unwrap();
     // Slowly enough for the receivers.
     let load = Load::slowly(&producer, 0, Duration::from_millis(2));
-    let has_journal = has_journal();
-    // A master without a journal forgets its latest changes when it hands over to another one of its release.
-    let work = (has_journal || order[2] == 0).then(|| Work::start(&addresses));
-    let receivers = if has_journal {
-        Some(Receivers::start(&addresses).await)
-    } else {
-        None
-    };
+    let work = Work::start(&addresses);
+    let receivers = Receivers::start(&addresses).await;
     let has_sound_journal = |broker: &Program| {
         let log = broker.log();
         !log.contains("the journal record at offset") && !log.contains("later release")
     };
     for (step, id) in order.into_iter().enumerate() {
         master_of(&load);
-        receivers.iter().for_each(Receivers::go_on);
+        receivers.go_on();
         brokers[id].stop();
         assert!(has_sound_journal(&brokers[id]), "{}", brokers[id].log());
         master_of(&load);
@@ -130,14 +118,9 @@ async fn upgrade(order: [usize; 3], takes_turns: bool) {
         }
     }
     let master = master_of(&load);
-    if let Some(work) = work {
-        let twice = work.check().await;
-        assert!(twice == 0 || !has_journal, "{twice} messages arrived twice");
-    }
+    assert_eq!(work.check().await, 0, "messages arrived twice");
     let sent = load.end().await;
-    if let Some(receivers) = receivers {
-        receivers.check(&client, &sent).await;
-    }
+    receivers.check(&client, &sent).await;
     let master = brokers
         .iter()
         .find(|broker| broker.address == master)
@@ -159,9 +142,8 @@ async fn an_elected_set_is_upgraded_under_load_with_its_master_first_second_or_l
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the broker of a release with a journal"]
+#[ignore = "needs the broker of a release"]
 async fn masters_of_both_releases_take_turns_during_an_upgrade() {
-    assert!(has_journal());
     for order in [[0, 2, 1], [1, 2, 0], [2, 0, 1]] {
         upgrade(order, true).await;
     }
@@ -192,7 +174,7 @@ async fn a_store_of_the_release_opens_after_a_kill_with_delayed_messages_waiting
 /// Today's broker seals a record with a checksum in a property. The release copies that property into the record that
 /// it delivers, where the checksum does not match.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the broker of a release with a journal"]
+#[ignore = "needs the broker of a release"]
 async fn nothing_is_damaged_or_cut_when_both_releases_take_turns_with_delayed_messages() {
     let folder = tempfile::tempdir().unwrap();
     let server = name_server(&Keys::name_server(folder.path()));
@@ -218,4 +200,39 @@ async fn nothing_is_damaged_or_cut_when_both_releases_take_turns_with_delayed_me
     assert_eq!(delivered(&new), copies);
     new.stop();
     assert_undamaged(&store);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the broker of a release before the last"]
+async fn an_older_master_is_refused_by_name_and_its_store_opens() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = name_server(&Keys::name_server(folder.path()));
+    let (address, store) = (server.local_addr().to_string(), folder.path().join("store"));
+    let mut old = start(&released(), &store, &address, &[]);
+    let sent = Wire::connect(&old.address)
+        .unwrap()
+        .call(&send_request("Kept", "first", ""));
+    assert_eq!(sent.code, response::SUCCESS);
+
+    let as_slave = ["brokerRole=SLAVE", "brokerId=1"];
+    let slave = start(TODAY, &folder.path().join("slave"), &address, &as_slave);
+    slave.wait_for_output("runs mini-MQ 0.1.6, and");
+    let mut health = Command::new(env!("CARGO_BIN_EXE_mqadmin"));
+    let health = health
+        .args(["cluster", "health", "-n", &address])
+        .output()
+        .unwrap();
+    assert!(
+        String::from_utf8_lossy(&health.stdout).contains("release too old"),
+        "{health:?}"
+    );
+    assert!(!slave.log().contains("has caught up"), "{}", slave.log());
+
+    old.stop();
+    let _new = start(TODAY, &store, &address, &[]);
+    slave.wait_for_output("has caught up");
+    let client = Client::connect(&address).await.unwrap();
+    let heard = Heard::start(&client, "kept", "Kept").await;
+    heard.until(&["first"]);
+    assert_eq!(heard.end().await.len(), 1);
 }

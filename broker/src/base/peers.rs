@@ -75,9 +75,6 @@ pub(crate) enum MasterTable {
     DelayOffsets,
     /// The master's configuration keys.
     Settings,
-    /// The users, including their passwords.
-    Users,
-    Acls,
 }
 
 /// A group that has offsets in a topic.

@@ -1,38 +1,25 @@
 //! Overlays the broker keys on this broker's local configuration. The keys are read from the local copy of the catalog,
 //! so slaves, replaced brokers and restored stores have them without asking a name server.
 //!
-//! If both `mqadmin cluster alter` and `mqadmin broker alter` set a key, the later command wins:
-//!
-//! 1. `cluster alter` stores the value in the catalog, with the time of the change (`at_ms`). `refresh` puts it into
-//!    the configuration's overlay.
-//! 2. `broker alter` (`alter_locally`) sets the local value, which takes the key out of the overlay. The catalog
-//!    entry's `at_ms` is saved as an *override*, so that neither `refresh` nor a restart applies that entry again.
-//! 3. Another `cluster alter` gives the entry a new `at_ms`. The override no longer matches, so the cluster's value
-//!    applies again.
+//! A key that `mqadmin broker alter` has set is left out of the overlay, until it is unset.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 
-use minimq_common::config::{Config, LayeredConfig, Origin, Section, Update};
-use minimq_common::properties_file::{PropertiesFile, append_pair};
-use minimq_common::{atomic_file, logging};
+use minimq_common::config::{Config, Origin, Section, Update, find_key};
+use minimq_common::logging;
+use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::catalog::broker_keys::KeyOrigins;
 use minimq_protocol::catalog::entries::BrokerKeyEntry;
 use minimq_store::Store;
 use tokio::sync::Notify;
 
-use crate::base::{Mutex, Refusal, may_block, rank, read_saved};
-use crate::config::{BrokerConfig, IgnoredKeys};
+use crate::base::{Mutex, Refusal, may_block, rank};
+use crate::config::BrokerConfig;
+use crate::migrate;
 use crate::state::CatalogCopy;
 
-const OVERRIDES_FILE: &str = "config/overrides.properties";
-const OVERRIDES_HEADER: &str = "# The changes of `mqadmin cluster alter`, by their times, that `broker alter` has \
-    overridden here.\n";
-
 type ClusterKeys = BTreeMap<String, BrokerKeyEntry>;
-/// Maps each overridden key to the [`BrokerKeyEntry::at_ms`] of its catalog entry.
-type Overrides = BTreeMap<String, i64>;
 
 pub(crate) struct KeyOverlay {
     config: Arc<Config<BrokerConfig>>,
@@ -40,8 +27,8 @@ pub(crate) struct KeyOverlay {
     catalog_copy: Arc<CatalogCopy>,
     settings_changed: Arc<Notify>,
     /// Held while keys change, which may wait for the disk.
-    overrides: Mutex<Overrides, { rank::FILE }>,
-    /// The local copy's keys at the last `refresh`, including the overridden ones.
+    changing: Mutex<(), { rank::FILE }>,
+    /// The local copy's keys at the last `refresh`, including the altered ones.
     applied: Mutex<ClusterKeys>,
 }
 
@@ -54,8 +41,15 @@ impl KeyOverlay {
         catalog_copy: Arc<CatalogCopy>,
         settings_changed: Arc<Notify>,
     ) -> Self {
+        if config.altered_path().is_some_and(|path| !path.exists()) {
+            migrate::altered_keys::follow_overrides(&config, &catalog_copy.broker_keys());
+            // A broker must start on a full disk. The next start then migrates again.
+            if let Err(error) = config.save_altered() {
+                tracing::warn!(%error, "the altered keys are not saved yet");
+            }
+        }
         let overlay = Self {
-            overrides: Mutex::new(read_overrides(&config)),
+            changing: Mutex::default(),
             applied: Mutex::default(),
             config,
             store,
@@ -69,15 +63,16 @@ impl KeyOverlay {
     pub(crate) fn refresh(&self) {
         let entries = self.catalog_copy.broker_keys();
         if entries != *self.applied.lock() {
-            may_block(|| self.apply_cluster_keys(&self.overrides.lock()));
+            may_block(|| {
+                let _changing = self.changing.lock();
+                self.apply_cluster_keys();
+            });
         }
     }
 
-    fn apply_cluster_keys(&self, overrides: &Overrides) {
+    fn apply_cluster_keys(&self) {
         let entries = self.catalog_copy.broker_keys();
-        let update = self
-            .config
-            .set_overlay(&self.effective_keys(&entries, overrides));
+        let update = self.config.set_overlay(&self.effective_keys(&entries));
         for key in update.changed.iter().map(|change| change.key) {
             let origin = self.config.origin(key);
             if self.config.is_overlaid(key) && !matches!(origin, Origin::Default | Origin::RunTime)
@@ -97,15 +92,11 @@ impl KeyOverlay {
         *self.applied.lock() = entries;
     }
 
-    fn effective_keys<'e>(
-        &self,
-        entries: &'e ClusterKeys,
-        overrides: &Overrides,
-    ) -> Vec<(&'e str, &'e str)> {
-        let config = self.config.to_arc();
+    fn effective_keys<'e>(&self, entries: &'e ClusterKeys) -> Vec<(&'e str, &'e str)> {
+        let (config, altered) = (self.config.to_arc(), self.config.altered());
         entries
             .iter()
-            .filter(|(key, entry)| overrides.get(*key) != Some(&entry.at_ms))
+            .filter(|(key, _)| !altered.contains_key(key.as_str()))
             .map(|(key, entry)| (key.as_str(), entry.value.as_str()))
             .filter(|(key, value)| config.check_cluster_key(key, value).is_ok())
             .collect()
@@ -116,47 +107,61 @@ impl KeyOverlay {
         let mut entries = self.catalog_copy.broker_keys();
         entries.remove(key);
         entries.extend(entry.map(|entry| (key.to_owned(), entry.clone())));
-        self.config
-            .with_overlay(&self.effective_keys(&entries, &self.overrides.lock()))
+        self.config.with_overlay(&self.effective_keys(&entries))
     }
 
     /// Changes keys at this broker only. Blocks on disk I/O.
     pub(crate) fn alter_locally(&self, requested: &PropertiesFile) -> Result<Update, Refusal> {
         self.refresh();
-        let mut overrides = self.overrides.lock();
+        let _changing = self.changing.lock();
         let update = self
             .config
             .update(requested)
             .inspect_err(|error| tracing::warn!(%error, "a change of settings was refused"))?;
         self.publish(&update);
-        // Make the change survive a restart: record which broker keys it overrides, and take its keys off
-        // `IgnoredKeys`, the saved values that an upgraded broker skips at startup.
-        self.record_overrides(&mut overrides)
-            .and_then(|()| IgnoredKeys::stop_ignoring(&self.config.to_arc(), requested))
-            .map_err(|why| {
-                Refusal::error(format!(
-                    "the change lasts only until a restart, so repeat it: {why}"
-                ))
-            })?;
         Ok(update)
     }
 
-    /// Saves which broker keys are overridden here: those that were applied earlier, but are no longer in the overlay.
-    fn record_overrides(&self, overrides: &mut Overrides) -> Result<(), String> {
-        let applied = self.applied.lock().clone().into_iter();
-        *overrides = applied
-            .filter(|(key, _)| !self.config.is_overlaid(key))
-            .map(|(key, entry)| (key, entry.at_ms))
-            .collect();
-        if overrides.is_empty() {
-            return Ok(());
+    /// The altered keys, each with the value that it has once it is unset. Leaves out secrets, and keys that
+    /// cannot change at run time.
+    fn values_if_unset(&self) -> BTreeMap<String, String> {
+        let (config, cluster_keys) = (self.config.to_arc(), self.catalog_copy.broker_keys());
+        let mutable = self.config.altered().into_iter().filter(|(key, _)| {
+            find_key::<BrokerConfig>(key).is_some_and(|key| key.mutable && !key.secret)
+        });
+        let value_if_unset = |(key, hidden): (&str, String)| {
+            let of_cluster = cluster_keys.get(key).map(|entry| entry.value.clone());
+            let valid = of_cluster.filter(|value| config.check_cluster_key(key, value).is_ok());
+            (key.to_owned(), valid.unwrap_or(hidden))
+        };
+        mutable.map(value_if_unset).collect()
+    }
+
+    /// The values that the keys of `requested` have once they are unset.
+    pub(crate) fn unset_values(
+        &self,
+        requested: &PropertiesFile,
+    ) -> Result<PropertiesFile, Refusal> {
+        let (values, mut unset) = (self.values_if_unset(), PropertiesFile::default());
+        for entry in requested.entries() {
+            let not_altered =
+                || Refusal::error(format!("{} is not altered at this broker", entry.key));
+            unset.set(entry.key, values.get(entry.key).ok_or_else(not_altered)?);
         }
-        let mut text = OVERRIDES_HEADER.to_owned();
-        for (key, at_ms) in overrides {
-            append_pair(&mut text, key, &at_ms.to_string());
-        }
-        atomic_file::write_with_backup(&overrides_file(&self.config), text.as_bytes())
-            .map_err(|error| error.to_string())
+        Ok(unset)
+    }
+
+    /// Ends the alteration of keys that have their [`Self::unset_values`] already. Blocks on disk I/O.
+    pub(crate) fn unset(&self, requested: &PropertiesFile) -> Result<(), Refusal> {
+        let _changing = self.changing.lock();
+        self.config
+            .unalter(&Vec::from_iter(requested.entries().map(|entry| entry.key)));
+        self.apply_cluster_keys();
+        self.config.save_altered().map_err(|why| {
+            Refusal::error(format!(
+                "the key has its new value, but is altered again after a restart: {why}"
+            ))
+        })
     }
 
     fn publish(&self, update: &Update) {
@@ -187,13 +192,7 @@ impl KeyOverlay {
         config.show(&mut |key, value| {
             let origin = match self.config.origin(key.name) {
                 _ if self.config.is_overlaid(key.name) => "cluster alter".to_owned(),
-                Origin::RunTime => {
-                    let at_start = self.config.overriding_origin(key.name);
-                    answer
-                        .overridden_at_start
-                        .extend(at_start.map(|origin| (key.name.to_owned(), origin.to_string())));
-                    "broker alter".to_owned()
-                }
+                Origin::RunTime => "broker alter".to_owned(),
                 _ if key.ignored.is_some() || defaults.get(key.name) == Some(&value) => return,
                 _ if config.store.enable_controller_mode
                     && ["brokerRole", "brokerId"].contains(&key.name) =>
@@ -207,6 +206,7 @@ impl KeyOverlay {
             };
             answer.origins.insert(key.name.to_owned(), origin);
         });
+        answer.altered = self.values_if_unset();
         let local_config = self.config.with_overlay(&[]);
         local_config.show(&mut |key, value| {
             let hidden_value = value.filter(|_| self.config.is_overlaid(key.name));
@@ -216,22 +216,4 @@ impl KeyOverlay {
         });
         answer
     }
-}
-
-fn overrides_file(config: &Config<BrokerConfig>) -> PathBuf {
-    config.get().store.store_path_root_dir.join(OVERRIDES_FILE)
-}
-
-/// Reads the recorded overrides. `broker alter` saves its values in a file, so an override is dropped if the key's
-/// value no longer comes from a file.
-fn read_overrides(config: &Config<BrokerConfig>) -> Overrides {
-    let file = read_saved(&overrides_file(config), PropertiesFile::parse).unwrap_or_else(|error| {
-        tracing::error!(%error, "the cluster's keys override those of `mqadmin broker alter`");
-        None
-    });
-    file.unwrap_or_default()
-        .entries()
-        .filter(|line| matches!(config.origin(line.key), Origin::File(..)))
-        .filter_map(|line| Some((line.key.to_owned(), line.value.trim().parse().ok()?)))
-        .collect()
 }

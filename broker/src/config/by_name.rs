@@ -17,7 +17,7 @@ const LOCAL_KEYS: [&str; 6] = [
     "minInSyncReplicas",
 ];
 
-pub(super) fn is_local_key(name: &str) -> bool {
+pub(crate) fn is_local_key(name: &str) -> bool {
     LOCAL_KEYS.contains(&name)
 }
 
@@ -78,14 +78,14 @@ impl BrokerConfig {
     }
 
     /// A copy of this configuration with one key changed. `None` if the value is invalid.
-    pub(super) fn with_value(&self, key: &str, value: &str) -> Option<Self> {
+    pub(crate) fn with_value(&self, key: &str, value: &str) -> Option<Self> {
         let mut changed = self.clone();
         changed.set(key, value, Reading::Start).ok()?;
         Some(changed)
     }
 
     /// Whether `key` is set to `value`. Compares after parsing, so that different spellings of one value are equal.
-    pub(super) fn has_value(&self, key: &str, value: &str) -> bool {
+    pub(crate) fn has_value(&self, key: &str, value: &str) -> bool {
         self.with_value(key, value)
             .is_some_and(|changed| changed.value_of(key) == self.value_of(key))
     }

@@ -8,12 +8,11 @@ mod archive_keys;
 mod broker_keys;
 pub(crate) mod by_name;
 pub(crate) mod help;
+pub(crate) mod layers;
 mod replica_keys;
 mod server_keys;
-pub(crate) mod sources;
 mod store_keys;
 mod timer_keys;
-mod upgrade;
 mod user_keys;
 mod values;
 
@@ -22,7 +21,8 @@ use std::path::PathBuf;
 
 pub use archive_keys::{ArchiveKeys, WhenDiskFull};
 pub use broker_keys::BrokerKeys;
-pub(crate) use by_name::cluster_key;
+pub(crate) use by_name::{cluster_key, is_local_key};
+pub use layers::Program;
 use minimq_common::config::{ByteSize, Config, Invalid};
 use minimq_common::listen::{LOOPBACK, Listens};
 use minimq_protocol::message::delay_level::DelayLevels;
@@ -30,10 +30,8 @@ use minimq_remoting::{ClientTls, ServerTls};
 use minimq_store::config as store;
 pub use replica_keys::ReplicaKeys;
 pub use server_keys::ServerKeys;
-pub(crate) use sources::{BrokerSources, Program, StoreAccess};
 pub use store_keys::StoreKeys;
 pub use timer_keys::TimerKeys;
-pub(crate) use upgrade::IgnoredKeys;
 pub use user_keys::{USERS_REVISION_FILE, UserKeys, own_account, users_folder};
 pub use values::{BrokerRole, CheckLimit, FlushDiskType, Hours, RequestMode};
 

@@ -62,7 +62,7 @@ impl TruncationPolicy {
             slave.confirmed
         };
         // Whether producers may have got a success for records beyond the slave's confirmed offset. A `master_role` of
-        // `None` means a master of an earlier release, which does not send its role.
+        // `None` means RocketMQ's master, which does not send its role.
         let unconfirmed_may_be_acknowledged = match master_role {
             Some(BrokerRole::AsyncMaster) => true,
             Some(_) => slave.master_may_continue_alone && !operator_accepted_loss,

@@ -96,7 +96,7 @@ impl CopyError {
                 | Self::Mismatch(_)
                 | Self::Append(_)
                 | Self::DamagedRange(_)
-                | Self::Users(ReceiveError::Unusable(_) | ReceiveError::Refused(_))
+                | Self::Users(_)
                 | Self::Join(JoinError::Refused(_))
         )
     }
@@ -239,11 +239,7 @@ impl<'b> CopySession<'b> {
             replication,
             start,
             master_end,
-            // Masters that report a journaling role also know `Frame::Leave`.
-            may_send_leave: log
-                .as_ref()
-                .is_some_and(|log| log.journaling_role.is_some())
-                && replication.config.get().is_slave(),
+            may_send_leave: log.is_some() && replication.config.get().is_slave(),
             lease: match &log {
                 Some(log) if log.features.has_short_lease => SHORT_LEASE,
                 _ => replication.timings.lease,
@@ -294,8 +290,7 @@ impl<'b> CopySession<'b> {
                     Err(error) => break Err(error),
                 }
             };
-            // A recent master sends its ACL users before any log data, whereas an older one sends them only on request.
-            // Keep reading until users or log data arrive and show which kind of master this is.
+            // A master sends its ACL users before any log data. Keep reading until one of the two arrives.
             if self.users.is_undecided() {
                 decoded?;
                 continue;

@@ -269,9 +269,6 @@ impl Follower<'_> {
                 error => error,
             };
             if matches!(error, CopyError::SteppedDown) {
-                if !self.replication.master.writes_journal() {
-                    self.replication.copy_last_tables(&master.clients).await;
-                }
                 self.replication.role.release_lease();
             }
             if self.replication.master.leaving.is_cancelled() {
@@ -352,6 +349,9 @@ impl Follower<'_> {
             self.replication.offer_log(&mut stream).await?;
         }
         let master_log = joined?;
+        if let Some(log) = &master_log {
+            self.replication.check_release(&master.clients, log).await?;
+        }
         // A configured role says that a restored store is meant to follow. An election does not.
         let restore_check = self.replication.refuse_if_restored(master_log.as_ref());
         if self.replication.role.uses_elections() {
@@ -446,9 +446,9 @@ impl Follower<'_> {
         master: &MasterAddresses,
         log: Option<&MasterLog>,
     ) -> Result<(), CopyError> {
-        let authorizes_forwarded = log.is_some_and(|log| log.features.checks_forwarded);
+        let is_minimq = log.is_some();
         *self.replication.master.authorizing_master.lock() =
-            authorizes_forwarded.then(|| master.clients.clone());
+            is_minimq.then(|| master.clients.clone());
         let journaling_role = log.and_then(|log| log.journaling_role);
         self.replication
             .master

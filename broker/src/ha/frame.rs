@@ -21,7 +21,7 @@
 //! | kind | from | a | b | c | payload |
 //! |---|---|---|---|---|---|
 //! | 1 [`Join`] | slave | 1 if it needs a snapshot | 1 if it wants the users | size of its log files | its name, account and signature |
-//! | 2 [`MasterLog`] | master | first offset of the log | its end | bits 0 and 1: role; bits 2 and 3: `MasterFeatures` | epochs |
+//! | 2 [`MasterLog`] | master | first offset of the log | its end | bits 0 and 1: role; bits 2 to 4: `MasterFeatures` | epochs |
 //! | 3 [`Frame::StartAt`] | slave | first offset that it wants | | | |
 //! | 4 [`Data`] | master | offset | confirmed offset | time | a part of the log; empty: a heartbeat |
 //! | 5 [`Frame::Ack`] | slave | end of its log | offset below which it would delete its log, or 0 | time of the last data | |
@@ -32,15 +32,7 @@
 //! | 10 [`UsersPart`] | master | revision | hash of the last change | 1 in the last part | a part of `users.json` |
 //! | 11 [`Frame::LacksConfirmed`] | slave | offset at which the logs diverge | | | |
 //!
-//! Older brokers ignore the fields that they do not know, and send 0 in them:
-//!
-//! | up to release | unknown fields | unknown frames |
-//! |---|---|---|
-//! | 0.1.1 | `Join::needs_snapshot`, `MasterLog::journaling_role` | `Leave` |
-//! | 0.1.2 | `Ack::wants_to_delete` | |
-//! | 0.1.3 | `Join::wants_users` | `Users`, which they therefore never get |
-//! | 0.1.4 | `Join::log_file_size` | |
-//! | 0.1.5 | | `LacksConfirmed`, on which a master closes the connection |
+//! A broker ignores the bits of c that it does not know.
 //!
 //! The time in `Data` is in ms since the master's machine started. The slave echoes it in `Ack`, and an elected master
 //! counts its lease from the echoed time, on its own clock.
@@ -95,10 +87,10 @@ pub(super) struct Join {
     pub(super) access_key: String,
     /// The slave's log is not empty, but has no snapshot of the metadata tables.
     pub(super) needs_snapshot: bool,
-    /// The slave has ACL 2.0 on, and understands [`UsersPart`].
+    /// The slave has ACL 2.0 on.
     pub(super) wants_users: bool,
-    /// `mappedFileSizeCommitLog`, which must be the master's. Earlier releases do not send it.
-    pub(super) log_file_size: Option<i64>,
+    /// `mappedFileSizeCommitLog`, which must be the master's. 0 from a slave that is too old.
+    pub(super) log_file_size: i64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,17 +100,18 @@ pub(super) struct MasterLog {
     /// The highest epoch number that the master has seen.
     pub(super) newest_epoch: i64,
     pub(super) epochs: Vec<Epoch>,
-    /// The master's `brokerRole`, if it writes a journal.
+    /// The master's `brokerRole`. `None` if a slave describes its log, for a master that restores from it.
     pub(super) journaling_role: Option<BrokerRole>,
     pub(super) features: MasterFeatures,
 }
 
-/// These flags are sent only to a slave that has sent its log file size, because an older slave would misread the bits
-/// as a role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct MasterFeatures {
-    /// The master checks the original client's permissions on a request that a slave forwards.
+    /// The master checks the original client's permissions on a request that a slave forwards. A master that
+    /// does not is too old.
     pub(super) checks_forwarded: bool,
+    /// The master runs 0.2.0 or later, so the slave need not ask for its release.
+    pub(super) is_recent: bool,
     /// The master uses the shorter lease of `quickFailover`.
     pub(super) has_short_lease: bool,
 }
@@ -126,6 +119,7 @@ pub(super) struct MasterFeatures {
 const ROLE_BITS: i64 = 3;
 const CHECKS_FORWARDED: i64 = 4;
 const HAS_SHORT_LEASE: i64 = 8;
+const IS_RECENT: i64 = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Data {
@@ -218,7 +212,7 @@ impl Join {
             access_key: get_text(payload)?,
             needs_snapshot: a == 1,
             wants_users: b == 1,
-            log_file_size: (c != 0).then_some(c),
+            log_file_size: c,
         })
     }
 }
@@ -233,7 +227,7 @@ impl Frame {
                     1,
                     join.needs_snapshot.into(),
                     join.wants_users.into(),
-                    join.log_file_size.unwrap_or(0),
+                    join.log_file_size,
                     payload.freeze(),
                 )
             }
@@ -251,7 +245,8 @@ impl Frame {
                     .journaling_role
                     .map_or(0, |role| 1 + i64::from(role == BrokerRole::SyncMaster));
                 let features = i64::from(log.features.checks_forwarded) * CHECKS_FORWARDED
-                    + i64::from(log.features.has_short_lease) * HAS_SHORT_LEASE;
+                    + i64::from(log.features.has_short_lease) * HAS_SHORT_LEASE
+                    + i64::from(log.features.is_recent) * IS_RECENT;
                 (2, log.first, log.end, role + features, payload.freeze())
             }
             Self::StartAt(at) => (3, *at, 0, 0, Bytes::new()),
@@ -336,6 +331,7 @@ impl Frame {
                 epochs: get_epochs(rest)?,
                 features: MasterFeatures {
                     checks_forwarded: c & CHECKS_FORWARDED != 0,
+                    is_recent: c & IS_RECENT != 0,
                     has_short_lease: c & HAS_SHORT_LEASE != 0,
                 },
                 journaling_role: match c & ROLE_BITS {

@@ -12,6 +12,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use minimq_protocol::header::MINIMQ_VERSION;
+use minimq_protocol::replication::release;
 use minimq_protocol::wire::signature::Proof;
 use minimq_store::{EpochsContent, Member, StoreError, StoreRole};
 use tokio::io::AsyncReadExt;
@@ -19,10 +21,10 @@ use tokio::io::AsyncReadExt;
 use super::exchange::{
     ConnectionError, FrameReader, ReadHalf, WriteHalf, send, send_offset, write_all,
 };
-use super::frame::{Challenge, Frame, Greeting, Join, MasterLog};
+use super::frame::{Challenge, Frame, Greeting, Join, MasterFeatures, MasterLog};
 use super::slave_access::{SlaveAccount, may_replicate};
 use super::{Replication, blocking};
-use crate::base::{LogStream, may_block};
+use crate::base::{LogStream, Target, may_block};
 
 /// A mini-MQ master sends its greeting at once, and a RocketMQ 4.9.8 master sends none. After this time, the slave
 /// assumes a RocketMQ master.
@@ -100,7 +102,7 @@ impl Replication {
             access_key: account.map_or_else(String::new, |a| a.access_key().to_owned()),
             needs_snapshot,
             wants_users: self.users.is_some(),
-            log_file_size: Some(self.store.log().file_size()),
+            log_file_size: self.store.log().file_size(),
         };
         let proof = account.map_or(Proof::default(), |account| {
             account.prove(&join.bytes_to_sign(&greeting.challenge))
@@ -115,6 +117,31 @@ impl Replication {
             Frame::Restore => Err(JoinError::MasterRestores),
             _ => Err(ConnectionError::Unexpected("what its log contains").into()),
         }
+    }
+
+    /// Refuses a master that is older than the previous release. One that does not tell its release is judged by its
+    /// frames, which are the same since 0.1.5.
+    pub(super) async fn check_release(
+        &self,
+        master: &str,
+        log: &MasterLog,
+    ) -> Result<(), JoinError> {
+        if log.features.is_recent {
+            return Ok(());
+        }
+        let stats = self
+            .peers
+            .runtime_info(Target::new(master, self.timings.handshake_step))
+            .await;
+        let release = match stats
+            .ok()
+            .and_then(|mut stats| stats.remove(MINIMQ_VERSION))
+        {
+            Some(release) if release::is_too_old(&release) => release,
+            _ if !log.features.checks_forwarded => release::BEFORE_0_1_5.to_owned(),
+            _ => return Ok(()),
+        };
+        Err(JoinError::Refused(release::too_old("it", &release)))
     }
 
     /// Returns the slave's start offset and its account. A refused slave is sent the reason.
@@ -164,11 +191,11 @@ impl Replication {
         }
         let log = self.store.log();
         let mut master_log = self.describe_log(StoreRole::Master).await?;
-        // Only a slave that is recent enough to send its file size understands these flags.
-        if join.log_file_size.is_some() {
-            master_log.features.checks_forwarded = true;
-            master_log.features.has_short_lease = self.role.quick_failover;
-        }
+        master_log.features = MasterFeatures {
+            checks_forwarded: true,
+            is_recent: true,
+            has_short_lease: self.role.quick_failover,
+        };
         send(writer, &Frame::MasterLog(master_log)).await?;
         let start_offset = match frames.next(reader, self.timings.handshake_step).await? {
             Frame::StartAt(at) => at,
@@ -298,7 +325,14 @@ impl Replication {
             ));
         }
         let own_size = self.store.log().file_size();
-        if let Some(size) = join.log_file_size.filter(|size| *size != own_size) {
+        let size = join.log_file_size;
+        if size == 0 {
+            return Err(release::too_old(
+                &format!("the slave at {peer}"),
+                release::BEFORE_0_1_5,
+            ));
+        }
+        if size != own_size {
             return Err(format!(
                 "the slave has mappedFileSizeCommitLog={size}, the master {own_size}: start the slave with the \
                  master's mappedFileSizeCommitLog and an empty store"

@@ -35,7 +35,7 @@ pub(super) struct ReplicationError {
 pub struct Master {
     /// `haMasterAddress`. A demotion clears it, since the master has changed by then.
     configured_address: Mutex<Option<String>>,
-    /// Whether the master writes a journal; RocketMQ and mini-MQ up to 0.1.1 do not. `None` until this broker has
+    /// Whether the master writes a journal; RocketMQ's does not. `None` until this broker has
     /// connected to a master.
     pub(super) has_journal: watch::Sender<Option<bool>>,
     addresses: watch::Sender<Option<MasterAddresses>>,

@@ -30,7 +30,7 @@ const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a slave may take to catch up with its paused master during a handover.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the old master has to confirm that it stepped down, counted from the pause of its sends. It is long,
-/// because mini-MQ 0.1.1 and earlier step down by restarting.
+/// because a master may have to restart for that.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// How long a starting master waits to be demoted, if it finds that another broker has become master.
@@ -373,7 +373,7 @@ impl Replication {
             let end = self.store.log().max_offset();
             let epoch_state = self.store.log_store().epochs();
             let epoch = epoch_state.map_or(0, |epoch_state| epoch_state.last_epoch(end));
-            // If either epoch is unknown (0), as with an older release, compare only the lengths.
+            // If either epoch is unknown (0), as with RocketMQ's broker, compare only the lengths.
             let is_ahead = match other.epoch.min(epoch) {
                 0 => other.log_end > end.get(),
                 _ => (other.epoch, other.log_end) > (epoch, end.get()),

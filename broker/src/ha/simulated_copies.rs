@@ -238,7 +238,7 @@ impl World {
         let join = Join {
             needs_snapshot: false,
             wants_users: false,
-            log_file_size: None,
+            log_file_size: 0,
             member: Member {
                 broker_id: slave as i64,
                 store_id: broker.epochs.store_id,

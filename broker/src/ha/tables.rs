@@ -2,7 +2,7 @@
 //! (`SlaveSynchronize` of RocketMQ 4.9.8). Unlike RocketMQ's slave, it also deletes the topics that the master has
 //! deleted.
 //!
-//! Polling is only for masters that write no journal: RocketMQ 4.9.8, and mini-MQ up to 0.1.1.
+//! Polling is only for masters that write no journal: RocketMQ's.
 //!
 //! Polled tables and the replicated log arrive independently, so either may be ahead. That matters if this slave
 //! becomes master:
@@ -234,21 +234,6 @@ impl Replication {
             self.fetch_table(master, MasterTable::Offsets),
             self.fetch_table(master, MasterTable::DelayOffsets),
         )
-    }
-
-    /// Copies the tables a last time from a mini-MQ 0.1.1 master, which still answers for a moment after stepping down.
-    /// This slave already has that master's whole log, so all offsets are applied.
-    pub(super) async fn copy_last_tables(self: &Arc<Self>, master: &str) {
-        let (topics, groups, offsets, delays) = self.fetch_tables(master).await;
-        let has_master_log = true;
-        let offsets = offsets.and_then(|answer| self.apply_offsets(&answer, has_master_log));
-        let delays = delays.and_then(|answer| self.apply_delay_offsets(&answer, has_master_log));
-        if let Err(error) = topics.and(groups).and(offsets).and(delays) {
-            tracing::warn!(
-                "the master has stepped down, and its last changes of topics, groups and offsets were not copied: \
-                 {error}"
-            );
-        }
     }
 
     async fn fetch_table(&self, master: &str, table: MasterTable) -> Result<Bytes, TableError> {

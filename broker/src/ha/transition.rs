@@ -368,7 +368,6 @@ impl Replication {
         });
         self.store.log_store().gate().set_slave(Some(StoreRefusal {
             path: self.config.get().store.store_path_root_dir.clone(),
-            // Clients of 0.1.1 match on the end of this message.
             reason: format!("{successor} becomes master in the place of this one"),
             until_restart: false,
         }));

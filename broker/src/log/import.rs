@@ -11,14 +11,13 @@ use minimq_protocol::body::{
 use minimq_protocol::json::Flavour;
 use serde_json::Value;
 
+use super::export::table_json;
 use crate::base::{decode_table, read_saved};
 use crate::config::BrokerConfig;
 use crate::log::exports::{DELAYS, Exports, GROUPS, OFFSETS, TOPICS};
 use crate::log::journal::{Journal, StoreLog};
+use crate::migrate::table_changes;
 use crate::state::{Entries, Item, Table, system_groups, system_topics};
-
-use super::export::table_json;
-use super::exports::legacy;
 
 const MAX_LOGGED_CHANGES: usize = 100;
 
@@ -194,7 +193,8 @@ fn import_table<V: Item>(
         counter: 0,
         timestamp: now_ms,
     };
-    let version = legacy::replay::<V>(&path, version, &mut items)?.unwrap_or(initial_version);
+    let version =
+        table_changes::replay::<V>(&path, version, &mut items)?.unwrap_or(initial_version);
     for (name, entry) in &mut items {
         for reason in entry.remove_unsupported() {
             tracing::warn!(path = %path.display(), "{name} loses an attribute: {reason}");

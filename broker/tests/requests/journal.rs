@@ -190,7 +190,7 @@ async fn an_edited_file_replaces_its_table_and_an_old_missing_or_damaged_one_doe
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_changes_that_an_earlier_release_left_beside_its_files_are_read_once() {
-    // A line of such a file, as `broker/src/log/exports/legacy.rs` describes it. `before` is the version of the table
+    // A line of such a file, as `broker/src/migrate/table_changes.rs` describes it. `before` is the version of the table
     // before the change.
     let line = |before: i64, sign: char, topic: &str| {
         let version = format!(

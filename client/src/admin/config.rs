@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use minimq_protocol::Command;
-use minimq_protocol::catalog::broker_keys::{CLUSTER_FIELD, KeyOrigins, ORIGINS_FIELD};
+use minimq_protocol::catalog::broker_keys::{
+    CLUSTER_FIELD, KeyOrigins, ORIGINS_FIELD, UNSET_FIELD,
+};
 use minimq_protocol::code::request;
 
 use super::{Admin, body_of, body_text, properties_text};
@@ -48,8 +50,8 @@ impl Admin {
         self.call(addr, request).await.map(drop)
     }
 
-    /// Returns where each of a broker's configuration values comes from, such as its configuration file. `None` if the
-    /// broker is too old to report that.
+    /// Returns where each of a broker's configuration values comes from, such as its configuration file. `None` for
+    /// RocketMQ's brokers.
     pub async fn key_origins(&self, addr: &str) -> Result<Option<KeyOrigins>> {
         let request = Command::request(request::GET_BROKER_CONFIG).with_ext(ORIGINS_FIELD, "true");
         let answer = self.call(addr, request).await?;
@@ -60,11 +62,22 @@ impl Admin {
     }
 
     /// Asks the master at `addr` to set a key in the cluster-wide configuration, or to remove the key if `value` is `None`.
-    /// A broker of mini-MQ 0.1.5 ignores the header field `CLUSTER_FIELD`, and changes only its local configuration.
     pub async fn set_cluster_key(&self, addr: &str, key: &str, value: Option<&str>) -> Result<()> {
         let request = Command::request(request::UPDATE_BROKER_CONFIG)
             .with_ext(CLUSTER_FIELD, "true")
             .with_body(format!("{key}={}\n", value.unwrap_or_default()));
+        self.call(addr, request).await.map(drop)
+    }
+
+    /// Ends a broker's own change of a key, which [`key_origins`](Self::key_origins) lists as altered. `value` is the one
+    /// listed there, to which a broker that cannot unset keys changes it.
+    pub async fn unset_broker_key(&self, addr: &str, key: &str, value: &str) -> Result<()> {
+        let request = Command::request(request::UPDATE_BROKER_CONFIG)
+            .with_ext(UNSET_FIELD, "true")
+            .with_body(properties_text(&BTreeMap::from([(
+                key.to_owned(),
+                value.to_owned(),
+            )])));
         self.call(addr, request).await.map(drop)
     }
 }

@@ -11,7 +11,7 @@ use minimq_protocol::Command;
 use minimq_protocol::body::{
     AttachedFilter, DeployedFilters, FilterAttachment, FilterVersion, MASTER_ID,
 };
-use minimq_protocol::code::{request, response};
+use minimq_protocol::code::request;
 use minimq_protocol::filter::verdicts::STILL_COMPILING;
 use minimq_protocol::header::{DetachFilterRequest, FilterVersionRequest};
 use tokio::time::Instant;
@@ -318,20 +318,10 @@ impl Admin {
     async fn attach_expression(&self, attachment: &FilterAttachment) -> Result<FilterChange> {
         let cluster_filters = self.deployed_filters().await?;
         let attach = Command::request(request::ATTACH_FILTER).with_body(attachment.to_wire());
-        let calls = cluster_filters.brokers.iter().map(|broker| async {
-            let mut outcome = self.call_long(&broker.addr, attach.clone()).await;
-            // Only a broker before 0.1.5 gives this answer: it mistakes the expression for a module, which it cannot
-            // find.
-            if let Err(Error::Refused {
-                code: response::QUERY_NOT_FOUND,
-                remark,
-                ..
-            }) = &mut outcome
-            {
-                "an expression needs a broker of release 0.1.5 or later".clone_into(remark);
-            }
-            outcome.map(drop)
-        });
+        let calls = cluster_filters
+            .brokers
+            .iter()
+            .map(|broker| async { self.call_long(&broker.addr, attach.clone()).await.map(drop) });
         cluster_filters.summarize_change(NO_VERSION, join_all(calls).await)
     }
 

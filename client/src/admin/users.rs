@@ -1,7 +1,7 @@
 //! Admin requests for ACL 2.0, RocketMQ 5's access control. A *subject* (a user, written `User:NAME`) has *policies*,
 //! whose *entries* each allow or deny actions on one resource.
 //!
-//! A change made at any broker of a mini-MQ set reaches the whole set. With RocketMQ, and mini-MQ up to 0.1.3, the
+//! A change made at any broker of a mini-MQ set reaches the whole set. With RocketMQ, the
 //! change must be made at every master and slave.
 
 use minimq_protocol::Command;

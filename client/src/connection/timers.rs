@@ -43,7 +43,7 @@ impl Core {
             return Err(Error::Message {
                 topic: topic.to_owned(),
                 reason: format!(
-                    "it is timed, but the broker {addr} has no timers: it needs mini-MQ 0.1.2 or RocketMQ 5, with \
+                    "it is timed, but the broker {addr} has no timers: it needs mini-MQ or RocketMQ 5, with \
                      timerWheelEnable=true"
                 ),
             });

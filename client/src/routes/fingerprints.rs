@@ -7,7 +7,7 @@ use dashmap::DashMap;
 use minimq_protocol::Command;
 use minimq_protocol::header::fingerprint::fingerprints_in;
 
-/// The expected fingerprints. RocketMQ, and mini-MQ before 0.1.6, have none, so their addresses are not checked.
+/// The expected fingerprints. RocketMQ's brokers have none, so their addresses are not checked.
 #[derive(Debug, Default)]
 pub(crate) struct Fingerprints {
     by_address: DashMap<String, String>,

@@ -1,10 +1,14 @@
 //! Reads and edits one ACL file (`PlainPermissionManager` of RocketMQ 4.9.8). Edits preserve unknown fields but lose
-//! comments, because the YAML writer drops them. The old content is kept as `.bak`.
+//! their order, and the comments, because the YAML writer drops them. The old content is kept as `.bak`.
 
 use std::fmt;
 
 use serde::Deserialize;
-use serde_yaml_ng::{Mapping, Value};
+use serde_json::{Map, Value, json};
+
+use crate::yaml;
+
+type Mapping = Map<String, Value>;
 
 const WHITE_LIST: &str = "globalWhiteRemoteAddresses";
 const ACCOUNTS: &str = "accounts";
@@ -80,7 +84,7 @@ impl RawAclFile {
     /// `None` if the file is empty or has only comments.
     pub(super) fn parse(bytes: &[u8]) -> Result<Option<Self>, String> {
         // Scalars are read as text, so that a numeric secret keeps its spelling.
-        serde_yaml_ng::from_slice::<Option<Self>>(bytes).map_err(|error| {
+        yaml::parse::<Option<Self>>(bytes).map_err(|error| {
             let indented_with_tab = bytes.split(|byte| *byte == b'\n').any(|line| {
                 let first = line.iter().find(|byte| **byte != b' ');
                 first == Some(&b'\t')
@@ -141,8 +145,7 @@ pub(super) struct EditableAclFile {
 impl EditableAclFile {
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
         let raw_file = RawAclFile::parse(bytes)?.unwrap_or_default();
-        let root = serde_yaml_ng::from_slice::<Option<Mapping>>(bytes)
-            .map_err(|error| error.to_string())?;
+        let root = yaml::parse::<Option<Mapping>>(bytes).map_err(|error| error.to_string())?;
         let mut document = Self {
             root: root.unwrap_or_default(),
             version: raw_file.data_version(),
@@ -154,7 +157,7 @@ impl EditableAclFile {
             .flatten()
             .zip(raw_file.accounts())
         {
-            let Value::Mapping(account) = account else {
+            let Value::Object(account) = account else {
                 continue;
             };
             let secret = raw_account.secret_key.as_ref().map(|secret| &secret.0);
@@ -185,11 +188,11 @@ impl EditableAclFile {
         {
             Some(index) => index,
             None => {
-                accounts.push(Value::Mapping(Mapping::new()));
+                accounts.push(Value::Object(Mapping::new()));
                 accounts.len() - 1
             }
         };
-        let Some(Value::Mapping(account)) = accounts.get_mut(index) else {
+        let Some(Value::Object(account)) = accounts.get_mut(index) else {
             return;
         };
         put(account, ACCESS_KEY, update.access_key.as_str());
@@ -232,25 +235,22 @@ impl EditableAclFile {
             .version
             .map_or(0, |version| version.counter)
             .saturating_add(1);
-        let mut version = Mapping::new();
-        put(&mut version, "counter", counter);
-        put(&mut version, "timestamp", now_ms);
         put(
             &mut self.root,
             DATA_VERSION,
-            Value::Sequence(vec![Value::Mapping(version)]),
+            json!([{ "counter": counter, "timestamp": now_ms }]),
         );
-        serde_yaml_ng::to_string(&self.root)
+        yaml::to_text(&self.root)
             .map(String::into_bytes)
             .map_err(|error| error.to_string())
     }
 
     fn accounts_or_insert(&mut self) -> Option<&mut Vec<Value>> {
-        let entry = self.root.entry(ACCOUNTS.into()).or_insert(Value::Null);
-        if !entry.is_sequence() {
-            *entry = Value::Sequence(Vec::new());
+        let entry = self.root.entry(ACCOUNTS).or_insert(Value::Null);
+        if !entry.is_array() {
+            *entry = Value::Array(Vec::new());
         }
-        entry.as_sequence_mut()
+        entry.as_array_mut()
     }
 }
 

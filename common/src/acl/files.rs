@@ -381,7 +381,7 @@ impl AccountFiles {
         let wrong = |error: String| AclFileError::Wrong(format!("{}: {error}", path.display()));
         let bytes = fs::read(path).map_err(unreadable)?;
         let content = user_text::read(&bytes).map_err(|error| wrong(error.to_string()))?;
-        let content = content.into_owned().into_bytes();
+        let content = content.into_bytes();
         let parsed = RawAclFile::parse(&content)
             .map_err(wrong)?
             .unwrap_or_default();

@@ -63,7 +63,7 @@ mod value;
 mod tests;
 
 pub use error::{ConfigError, Invalid, Origin, Problem, UpdateError, Warning};
-pub use live::{Change, Config, Finish, LayeredConfig, Snapshot, Update, Version};
+pub use live::{Change, Config, Finish, Snapshot, Update, Version};
 pub use security::looks_secret;
 pub use sources::{RawSetting, Sources, environment_name};
 pub use value::{ByteSize, Reading, Value, check_range};

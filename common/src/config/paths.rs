@@ -87,10 +87,8 @@ pub(super) fn exists_as_written(list: &str) -> bool {
 /// Whether an ACL file has a list with items. Its existence proves nothing, because a server creates an empty file at
 /// startup. A file with errors counts, so that the server reports them.
 fn has_entries(acl_file: &[u8]) -> bool {
-    let has_items = |value: &serde_yaml_ng::Value| value.get(0).is_some();
-    match serde_yaml_ng::from_slice::<Option<serde_yaml_ng::Mapping>>(&crate::user_text::decode(
-        acl_file,
-    )) {
+    let has_items = |value: &serde_json::Value| value.get(0).is_some();
+    match crate::yaml::parse::<Option<serde_json::Map<_, _>>>(&crate::user_text::decode(acl_file)) {
         Ok(root) => root.unwrap_or_default().values().any(has_items),
         Err(_) => true,
     }

@@ -12,7 +12,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{MonitoringState, series};
 use crate::escape::escape_line;
-use crate::http::{HttpAcceptor, Request, Response};
+use crate::http;
+use crate::http::{HttpAcceptor, Request, Response, StatusCode};
 
 /// The maximum number of `/metrics` requests in flight. Further ones are refused.
 const MAX_SCRAPES: usize = 64;
@@ -60,10 +61,10 @@ pub(super) async fn serve(
                 let held_permit = permit_slot.clone();
                 let exchange =
                     acceptor.exchange(stream, MAX_BODY, async move |request: Request| {
-                        if request.path == "/metrics" {
+                        if request.uri().path() == "/metrics" {
                             let Ok(acquired) = scrapes.try_acquire_owned() else {
-                                return Response::text(
-                                    "503 Service Unavailable",
+                                return http::text(
+                                    StatusCode::SERVICE_UNAVAILABLE,
                                     "too many requests for metrics at a time\n",
                                 );
                             };
@@ -87,8 +88,7 @@ pub(super) async fn serve(
 }
 
 fn accepts_open_metrics(request: &Request) -> bool {
-    request
-        .headers("Accept")
+    http::header_values(request, "Accept")
         .any(|accepted| accepted.contains(OPEN_METRICS_MEDIA_TYPE))
 }
 
@@ -117,33 +117,33 @@ fn readiness(list: &ProblemList) -> Response {
         text += &format!("{prefix}{}\n", escape_line(&problem.reason));
     }
     let status = if list.is_ready() {
-        "200 OK"
+        StatusCode::OK
     } else {
-        "503 Service Unavailable"
+        StatusCode::SERVICE_UNAVAILABLE
     };
-    Response::text(status, text)
+    http::text(status, text)
 }
 
 async fn answer(request: Request, shared: &Arc<MonitoringState>) -> Response {
-    let is_get_or_head = request.reads();
+    let is_get_or_head = http::only_reads(&request);
     if !is_get_or_head {
-        return Response::text("405 Method Not Allowed", "only GET is answered\n");
+        return http::text(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered\n");
     }
-    match request.path.as_str() {
+    match request.uri().path() {
         "/metrics" => scrape_metrics(shared.clone(), accepts_open_metrics(&request)).await,
-        "/healthz" => Response::text("200 OK", "ok\n"),
-        "/masterz" if shared.monitored().is_master() => Response::text("200 OK", "master\n"),
-        "/masterz" => Response::text("503 Service Unavailable", "no master\n"),
+        "/healthz" => http::text(StatusCode::OK, "ok\n"),
+        "/masterz" if shared.monitored().is_master() => http::text(StatusCode::OK, "master\n"),
+        "/masterz" => http::text(StatusCode::SERVICE_UNAVAILABLE, "no master\n"),
         "/readyz" => {
             // The role's health checks may wait for the disk.
             let monitored = shared.monitored();
             let checked = tokio::task::spawn_blocking(move || readiness(&monitored.problems()));
             checked.await.unwrap_or_else(|error| {
-                Response::text("500 Internal Server Error", format!("{error}\n"))
+                http::text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n"))
             })
         }
-        _ => Response::text(
-            "404 Not Found",
+        _ => http::text(
+            StatusCode::NOT_FOUND,
             "there are /metrics, /healthz, /readyz and /masterz\n",
         ),
     }
@@ -168,12 +168,12 @@ async fn scrape_metrics(shared: Arc<MonitoringState>, open_metrics: bool) -> Res
             } else {
                 PROMETHEUS_CONTENT_TYPE
             };
-            Response::new("200 OK", content_type, text)
+            http::response(StatusCode::OK, content_type, text)
         }
         failed => {
             tracing::error!(?failed, "the metrics could not be written");
             let why = "the metrics could not be written, see the log\n";
-            Response::text("500 Internal Server Error", why)
+            http::text(StatusCode::INTERNAL_SERVER_ERROR, why)
         }
     }
 }

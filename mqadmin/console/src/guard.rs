@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use minimq_client::Credentials;
+use minimq_common::http;
 use minimq_common::http::Request;
 
 pub(super) struct Guard {
@@ -51,7 +52,7 @@ pub(super) fn basic_credentials(request: &Request) -> Result<BasicCredentials, R
 
 /// The value of a header that occurs exactly once.
 fn single_header<'r>(request: &'r Request, name: &str) -> Option<&'r str> {
-    let mut all = request.headers(name);
+    let mut all = http::header_values(request, name);
     let first = all.next()?;
     all.next().is_none().then_some(first)
 }
@@ -68,8 +69,8 @@ impl Guard {
         let host = single_header(request, "Host").filter(|host| self.is_allowed_host(host));
         let host = host.ok_or(Refusal::ForeignHost)?;
         // Browsers always send `Origin` when they post a form. Other programs send none, and skip this check.
-        let is_read_only = request.reads();
-        if !is_read_only && request.headers("Origin").next().is_some() {
+        let is_read_only = http::only_reads(request);
+        if !is_read_only && http::header_values(request, "Origin").next().is_some() {
             let origin =
                 single_header(request, "Origin").and_then(|origin| origin.split_once("://"));
             // Also accept the proxy's name as the origin: a proxy may put the console's own address into `Host`, or
@@ -126,7 +127,10 @@ mod tests {
     fn check_headers(guard: &Guard, headers: &[(&str, &str)]) -> Result<(), Refusal> {
         let mut request = Request::default();
         for (name, value) in headers {
-            request = request.with_header(name, value);
+            request.headers_mut().append(
+                name.parse::<::http::HeaderName>().unwrap(),
+                value.parse().unwrap(),
+            );
         }
         guard.check(&request)
     }

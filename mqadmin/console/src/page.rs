@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use maud::{DOCTYPE, Markup, Render, html};
+use minimq_common::http::StatusCode;
 use minimq_ops::failure::{Failure, FailureKind};
 use minimq_ops::options::period::Period;
 use minimq_ops::options::values::WrongValue;
@@ -38,7 +39,7 @@ pub(super) struct Page {
     /// The entry of the navigation bar that the page belongs to.
     pub(super) tab: &'static str,
     /// The HTTP status, such as `200 OK`.
-    pub(super) status: &'static str,
+    pub(super) status: StatusCode,
     /// Problems that make the page incomplete.
     pub(super) notices: Vec<String>,
     /// A delay in seconds, and the URL that the browser loads after it.
@@ -53,7 +54,7 @@ impl Page {
         Self {
             title: title.into(),
             tab,
-            status: "200 OK",
+            status: StatusCode::OK,
             notices: Vec::new(),
             redirect: None,
             refresh: None,
@@ -88,11 +89,11 @@ impl Page {
 
     pub(super) fn failed(failure: &Failure) -> Self {
         let (status, title) = match failure.kind() {
-            _ if failure.is_denied() => ("403 Forbidden", "The cluster refused the request"),
-            FailureKind::Usage => ("400 Bad Request", "This is not possible"),
-            FailureKind::Unreached => ("502 Bad Gateway", "The cluster does not answer"),
-            FailureKind::NotFound => ("404 Not Found", "Not found"),
-            _ => ("502 Bad Gateway", "The cluster refused the request"),
+            _ if failure.is_denied() => (StatusCode::FORBIDDEN, "The cluster refused the request"),
+            FailureKind::Usage => (StatusCode::BAD_REQUEST, "This is not possible"),
+            FailureKind::Unreached => (StatusCode::BAD_GATEWAY, "The cluster does not answer"),
+            FailureKind::NotFound => (StatusCode::NOT_FOUND, "Not found"),
+            _ => (StatusCode::BAD_GATEWAY, "The cluster refused the request"),
         };
         let body = html! {
             p.problem role="alert" { (problem(failure)) }

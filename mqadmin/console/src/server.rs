@@ -5,7 +5,8 @@ use std::net::TcpListener;
 use std::rc::Rc;
 use std::time::Duration;
 
-use minimq_common::http::{HttpAcceptor, Reply, Request, Response};
+use minimq_common::http;
+use minimq_common::http::{HttpAcceptor, Request, Response, StatusCode};
 use minimq_ops::failure::Failure;
 use minimq_remoting::Listener;
 use tokio::sync::Semaphore;
@@ -54,18 +55,19 @@ pub(super) async fn serve(
             continue;
         };
         let (guard, accounts, permits) = (guard.clone(), accounts.clone(), permits.clone());
-        let exchange = acceptor.reply(stream, MAX_FORM_BYTES, async move |request| {
-            match permits.try_acquire() {
-                Ok(_permit) => match authorize(&guard, &accounts, &request).await {
-                    Ok(site) => answer(&site, request).await,
-                    Err(refusal) => refuse(refusal).await.into(),
-                },
-                Err(_) => {
-                    Response::text("503 Service Unavailable", "too many requests at a time\n")
-                        .into()
+        let exchange =
+            acceptor.exchange(stream, MAX_FORM_BYTES, async move |request| {
+                match permits.try_acquire() {
+                    Ok(_permit) => match authorize(&guard, &accounts, &request).await {
+                        Ok(site) => answer(&site, request).await,
+                        Err(refusal) => refuse(refusal).await,
+                    },
+                    Err(_) => http::text(
+                        StatusCode::SERVICE_UNAVAILABLE,
+                        "too many requests at a time\n",
+                    ),
                 }
-            }
-        });
+            });
         spawn_local(async move {
             let _ = tokio::time::timeout(EXCHANGE_TIMEOUT, exchange).await;
         });
@@ -84,48 +86,48 @@ async fn authorize(
     }
 }
 
-async fn answer(site: &Rc<Site>, request: Request) -> Reply {
-    if request.path == "/style.css" {
+async fn answer(site: &Rc<Site>, request: Request) -> Response {
+    if request.uri().path() == "/style.css" {
         let style = include_str!("style.css");
-        return secure_response("200 OK", "text/css; charset=utf-8", style).into();
+        return secure_response(StatusCode::OK, "text/css; charset=utf-8", style);
     }
-    let fields = Fields::read(request.query.as_bytes());
-    let is_get_or_head = matches!(&*request.method, "GET" | "HEAD");
-    let page = match request.method.as_str() {
-        _ if is_get_or_head && request.path == "/body" => {
+    let fields = Fields::read(request.uri().query().unwrap_or_default().as_bytes());
+    let is_get_or_head = http::only_reads(&request);
+    let page = match request.method().as_str() {
+        _ if is_get_or_head && request.uri().path() == "/body" => {
             match message::download(site, &fields).await {
                 Ok((name, bytes)) => {
                     // Whatever the body is, a browser must not show or run it as a page of the console.
-                    let head = secure_response("200 OK", "application/octet-stream", "");
-                    return Reply::file(head, &name, bytes);
+                    let file = secure_response(StatusCode::OK, "application/octet-stream", bytes);
+                    return http::as_download(file, &name);
                 }
                 Err(failure) => Err(failure),
             }
         }
-        _ if is_get_or_head => route_get(site, &request.path, &fields).await,
-        "POST" if request.path == overview::FORGET_SERVERS_PATH => {
-            overview::forget_missing(site, &Fields::read(&request.body))
+        _ if is_get_or_head => route_get(site, request.uri().path(), &fields).await,
+        "POST" if request.uri().path() == overview::FORGET_SERVERS_PATH => {
+            overview::forget_missing(site, &Fields::read(request.body()))
         }
-        "POST" => actions::submit(site, &request.path, &Fields::read(&request.body)).await,
+        "POST" => actions::submit(site, request.uri().path(), &Fields::read(request.body())).await,
         other => Err(Failure::Usage(format!(
             "the method {other} is not supported"
         ))),
     };
     let mut page = match page {
         // The home page already lists the broker sets without a master among its problems.
-        Ok(page) if request.path == "/" => page,
+        Ok(page) if request.uri().path() == "/" => page,
         Ok(page) => page.notices(site.missing_master_notices().await),
         Err(failure) => Page::failed(&failure),
     };
     // Offer automatic refreshes, except on forms, which would lose their input, and on the live tail, which refreshes
     // itself.
-    if is_get_or_head && !is_form(&request.path) && request.path != "/tail" {
-        page = page.with_refresh_link(&request.path, &fields);
+    if is_get_or_head && !is_form(request.uri().path()) && request.uri().path() != "/tail" {
+        page = page.with_refresh_link(request.uri().path(), &fields);
     }
     let status = page.status;
     let name_servers = site.cx.client.name_servers().join(", ");
     let text = page.render_document(&name_servers).into_string();
-    secure_response(status, "text/html; charset=utf-8", text).into()
+    secure_response(status, "text/html; charset=utf-8", text)
 }
 
 async fn route_get(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<Page, Failure> {
@@ -156,21 +158,21 @@ async fn route_get(site: &Rc<Site>, path: &str, fields: &Fields) -> Result<Page,
 async fn refuse(refusal: Refusal) -> Response {
     let (status, text) = match refusal {
         Refusal::ForeignHost => (
-            "421 Misdirected Request",
+            StatusCode::MISDIRECTED_REQUEST,
             "The console accepts only the host names localhost and 127.0.0.1. If a proxy serves it under another name, \
              start it with --proxyName NAME.\n",
         ),
         Refusal::ForeignOrigin => (
-            "403 Forbidden",
+            StatusCode::FORBIDDEN,
             "This form was sent by a page of another site. Open the console's own page and send its form.\n",
         ),
         Refusal::NoAccount | Refusal::WrongAccount => (
-            "401 Unauthorized",
+            StatusCode::UNAUTHORIZED,
             "Sign in with a user and its password, or an access key and its secret key. A console that was started \
              with an account accepts only that one.\n",
         ),
         Refusal::Unverified => (
-            "502 Bad Gateway",
+            StatusCode::BAD_GATEWAY,
             "No broker answers, so the account cannot be checked. Reload this page when a broker runs.\n",
         ),
     };
@@ -181,26 +183,40 @@ async fn refuse(refusal: Refusal) -> Response {
     let mut response = secure_response(status, "text/plain; charset=utf-8", text);
     if matches!(refusal, Refusal::NoAccount | Refusal::WrongAccount) {
         let challenge = (
-            "WWW-Authenticate",
+            "www-authenticate",
             "Basic realm=\"mini-MQ\", charset=\"UTF-8\"",
         );
-        response.headers.push(challenge);
+        add_headers(&mut response, [challenge]);
     }
     response
 }
 
 fn secure_response(
-    status: &'static str,
+    status: StatusCode,
     content_type: &'static str,
-    text: impl Into<String>,
+    body: impl Into<bytes::Bytes>,
 ) -> Response {
-    let mut response = Response::new(status, content_type, text);
-    response.headers.extend([
-        ("Content-Security-Policy", CONTENT_SECURITY_POLICY),
-        ("X-Content-Type-Options", "nosniff"),
-        // The policy is not `no-referrer`, because browsers would then withhold a form's origin, which `guard` checks.
-        ("Referrer-Policy", "same-origin"),
-        ("Cache-Control", "no-store"),
-    ]);
+    let mut response = http::response(status, content_type, body);
+    add_headers(
+        &mut response,
+        [
+            ("content-security-policy", CONTENT_SECURITY_POLICY),
+            ("x-content-type-options", "nosniff"),
+            // The policy is not `no-referrer`, because browsers would then withhold a form's origin, which `guard` checks.
+            ("referrer-policy", "same-origin"),
+            ("cache-control", "no-store"),
+        ],
+    );
     response
+}
+
+fn add_headers<const N: usize>(
+    response: &mut Response,
+    headers: [(&'static str, &'static str); N],
+) {
+    for (name, value) in headers {
+        response
+            .headers_mut()
+            .insert(name, value.parse().expect("the value is a constant"));
+    }
 }

@@ -118,7 +118,7 @@ fn read_passphrase_file(path: &str) -> Result<String, Failure> {
     }
     let text = minimq_common::user_text::read(&bytes)
         .map_err(|error| Failure::Usage(format!("{path}: {error}")))?;
-    Ok(text.into_owned())
+    Ok(text)
 }
 
 fn progress_bar(bytes: i64) -> ProgressBar {

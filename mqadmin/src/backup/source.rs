@@ -42,9 +42,7 @@ impl<'a> Source<'a> {
                 request::FOLLOW_LOG => format!(
                     "{addr} serves no standby: it must be a broker of mini-MQ 0.1.7 or later"
                 ),
-                _ => format!(
-                    "{addr} makes no backups: it must be a broker of mini-MQ 0.1.2 or later"
-                ),
+                _ => format!("{addr} makes no backups: it must be a broker of mini-MQ"),
             }),
             _ => error.into(),
         })

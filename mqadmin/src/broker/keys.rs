@@ -11,7 +11,6 @@ use minimq_ops::operations::catalog::applied::{ApplyOutcome, ChangedEntries, wai
 use minimq_ops::operations::shorter_time;
 use minimq_ops::output::columns::plain_cell;
 use minimq_ops::output::report::Report;
-use minimq_ops::queries::answers::is_unsupported_request;
 use minimq_ops::queries::parse_properties;
 use minimq_ops::queries::settings::Settings;
 use minimq_ops::queries::topics::RETENTION_KEYS;
@@ -29,8 +28,7 @@ pub(crate) enum KeyListing {
 }
 
 /// Returns a report of the targeted brokers' settings, and the *origin* of each non-default value, such as the command
-/// line. The origins are `None` if several brokers answer, or if the broker reports none, as with RocketMQ and earlier
-/// releases of mini-MQ.
+/// line. The origins are `None` if several brokers answer, or if the broker reports none, as with RocketMQ's.
 pub(crate) async fn describe(
     cx: &Context,
     target: &Target,
@@ -79,22 +77,45 @@ pub(crate) async fn alter_broker(cx: &Context, target: &Target, settings: &[Sett
                     not get it. With a catalog, `mqadmin cluster alter` covers them."))
 }
 
+pub(crate) async fn unset_at_broker(cx: &Context, broker: &str, keys: &[String]) -> Outcome {
+    let addr = cx.broker_addr(broker).await?;
+    let target = Target {
+        broker: Some(addr.clone()),
+        cluster: None,
+    };
+    let altered = cx
+        .admin
+        .key_origins(&addr)
+        .await?
+        .unwrap_or_default()
+        .altered;
+    let changes = keys.iter().map(|key| (key, altered.get(key)));
+    change_keys(cx, &target, changes, async |key, value| {
+        let Some(value) = value else {
+            return Err(Failure::NotFound(format!(
+                "{addr} has no change of {key} that can be unset: `mqadmin broker describe {addr}` shows where its value comes from"
+            )));
+        };
+        if RETENTION_KEYS.contains(&key.as_str()) {
+            shorter_time::confirm_unset(cx, std::slice::from_ref(&addr), key, |origins| &origins.altered).await?;
+        }
+        cx.admin.unset_broker_key(&addr, key, value).await?;
+        Ok(Report::new(json!({ "key": key, "value": value, "brokers": [addr] })).line(updated_line(&addr)))
+    })
+    .await
+}
+
 pub(crate) async fn alter_cluster(
     cx: &Context,
     target: &Target,
     settings: &[Setting],
     unset: &[String],
 ) -> Outcome {
-    let why_not_catalog = match target.catalog(cx).await? {
-        None => "no master follows a catalog. Repeat the command after `mqadmin cluster init` or `minimq --catalog`"
-            .to_owned(),
-        Some(catalog) => match outdated_broker(cx, &catalog).await? {
-            Some(addr) => format!(
-                "{addr} takes no keys from the catalog. Repeat the command when all brokers run mini-MQ 0.1.6 or later"
-            ),
-            None => return alter_catalog(cx, target, &catalog, settings, unset).await,
-        },
-    };
+    if let Some(catalog) = target.catalog(cx).await? {
+        return alter_catalog(cx, target, &catalog, settings, unset).await;
+    }
+    let why_not_catalog =
+        "no master follows a catalog, which `mqadmin cluster init` or `minimq --catalog` makes";
     if !unset.is_empty() {
         return Err(Failure::Refused(format!(
             "--unset is not possible, because {why_not_catalog}"
@@ -104,27 +125,6 @@ pub(crate) async fn alter_cluster(
     Ok(report.line(format!(
         "Only these brokers have the change. New members and restored stores do not get it, because {why_not_catalog}."
     )))
-}
-
-/// The address of a running broker whose release does not apply broker keys from the catalog.
-async fn outdated_broker<'c>(
-    cx: &Context,
-    catalog: &'c CatalogView,
-) -> Result<Option<&'c String>, Failure> {
-    let brokers = Vec::from_iter(catalog.sets.values().flat_map(|set| set.brokers.values()));
-    let answers = cx
-        .map_concurrently(&brokers, |addr| cx.admin.catalog_standing(addr))
-        .await;
-    for (addr, answer) in brokers.into_iter().zip(answers) {
-        match answer {
-            Ok(report) if !report.knows_broker_keys => return Ok(Some(addr)),
-            Err(error) if is_unsupported_request(&error) => return Ok(Some(addr)),
-            // The proposer must answer. Other brokers may be down.
-            Err(error) if *addr == catalog.proposer => return Err(error.into()),
-            _ => {}
-        }
-    }
-    Ok(None)
 }
 
 async fn alter_catalog(
@@ -160,12 +160,18 @@ async fn alter_catalog(
             .sets
             .values()
             .filter(|set| set.master().is_some_and(|master| masters.contains(master)));
-        let brokers = Vec::from_iter(sets.flat_map(|set| set.brokers.values()));
+        let mut brokers = Vec::from_iter(sets.flat_map(|set| set.brokers.values()));
+        let hiding = altered_at(cx, &brokers, key).await;
+        brokers.retain(|addr| !hiding.contains(addr));
+        let hidden = hiding.iter().filter(|_| value.is_some()).map(|addr| {
+            format!("{addr} keeps its own {key}, until `mqadmin broker alter {addr} --unset {key}`")
+        });
         Ok(Report::new(
             json!({ "key": key, "value": value.cloned().unwrap_or_default(), "brokers": brokers }),
         )
         .lines(brokers.iter().map(|addr| updated_line(addr)))
-        .with_failures(failures))
+        .with_failures(failures)
+        .with_failures(hidden))
     });
     let closing_line = match settings {
         [] => "Each broker now uses its own value, and so do later members and sets.",
@@ -174,6 +180,18 @@ async fn alter_catalog(
         }
     };
     Ok(report.await?.line(closing_line))
+}
+
+/// Those of `brokers` at which `mqadmin broker alter` has set the key.
+async fn altered_at<'b>(cx: &Context, brokers: &[&'b String], key: &str) -> Vec<&'b String> {
+    let answers = cx
+        .map_concurrently(brokers, |addr| cx.admin.key_origins(addr))
+        .await;
+    let answers = brokers.iter().zip(answers);
+    let altered = answers.filter(
+        |(_, answer)| matches!(answer, Ok(Some(origins)) if origins.altered.contains_key(key)),
+    );
+    altered.map(|(addr, _)| *addr).collect()
 }
 
 /// Asks for confirmation if the change would delete messages. `hours` is `None` for `--unset`.
@@ -199,14 +217,15 @@ async fn confirm_retention_change(
         }
         None => {
             let members = catalog.sets.values().flat_map(|set| set.brokers.values());
-            shorter_time::confirm_unset(cx, &Vec::from_iter(members.cloned()), key).await
+            shorter_time::confirm_unset(cx, &Vec::from_iter(members.cloned()), key, |origins| {
+                &origins.own_values
+            })
+            .await
         }
     }
 }
 
 async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> Outcome {
-    // The restart warnings below need the brokers. Look them up first, because the change may alter their addresses.
-    let brokers = target.members(&cx.fresh()).await?;
     let changes = settings.iter().map(|Setting { key, value }| (key, value));
     let report = change_keys(cx, target, changes, async |key, value| {
         let args = UpdateBrokerConfigArgs {
@@ -217,25 +236,7 @@ async fn alter_locally(cx: &Context, target: &Target, settings: &[Setting]) -> O
         };
         update_config(cx, &args).await
     });
-    let mut report = report.await?;
-    let answers = cx
-        .map_concurrently(&brokers, |addr| cx.admin.key_origins(addr))
-        .await;
-    for (addr, answer) in brokers.iter().zip(answers) {
-        for (key, origin) in answer
-            .ok()
-            .flatten()
-            .unwrap_or_default()
-            .overridden_at_start
-        {
-            if settings.iter().any(|setting| setting.key == key) {
-                report = report.line(format!(
-                    "A restart of {addr} undoes this change of {key}, unless you remove the key from its {origin}."
-                ));
-            }
-        }
-    }
-    Ok(report)
+    report.await
 }
 
 async fn change_keys<'k, V>(

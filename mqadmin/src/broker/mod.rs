@@ -35,8 +35,9 @@ pub(crate) const NOUN: Noun = Noun {
             about: "Change local settings of a running broker",
             example: "broker alter broker-a --set maxMessageSize=1048576",
             confirmation: None,
-            run: &Run::of(async |cx, args: &AlterArgs| {
-                keys::alter_broker(cx, &args.broker.target(), &args.set).await
+            run: &Run::of(async |cx, args: &AlterArgs| match &args.unset[..] {
+                [] => keys::alter_broker(cx, &args.broker.target(), &args.set).await,
+                unset => keys::unset_at_broker(cx, &args.broker.broker, unset).await,
             }),
         }),
         Verb::Command(CommandSpec {
@@ -64,10 +65,10 @@ struct BrokerArgs {
 struct DescribeArgs {
     #[command(flatten)]
     broker: BrokerArgs,
-    /// Lists all settings (the default in a pipe)
+    /// Lists all settings (the default in JSON)
     #[arg(long)]
     all: bool,
-    /// Lists only non-default settings, and where each comes from (the default on a terminal)
+    /// Lists only non-default settings, and where each comes from (the default in text)
     #[arg(long, conflicts_with = "all")]
     changed: bool,
 }
@@ -77,8 +78,11 @@ struct AlterArgs {
     #[command(flatten)]
     broker: BrokerArgs,
     /// KEY=VALUE; may be repeated
-    #[arg(long, required = true)]
+    #[arg(long, required_unless_present = "unset", conflicts_with = "unset")]
     set: Vec<Setting>,
+    /// Ends a change of this command, so that the cluster's or the broker's own value counts; may be repeated
+    #[arg(long, value_name = "KEY")]
+    unset: Vec<String>,
 }
 
 // Reuses the options of `electMaster`. The options `set` and `cluster`, which RocketMQ 5's syntax needs, still work,

@@ -25,9 +25,7 @@ pub(crate) const INIT: CommandSpec = CommandSpec {
     name: "cluster init",
     about: "Merge the settings of all broker sets into a catalog, or rebuild a lost catalog",
     example: "cluster init --prefer broker-a",
-    confirmation: Some(
-        "moves the settings into a catalog, after which the cluster cannot go back to a release before 0.1.4",
-    ),
+    confirmation: Some("moves the settings into a catalog, which cannot be undone"),
     run: &Run::of(init),
 };
 

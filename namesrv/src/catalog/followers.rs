@@ -66,12 +66,6 @@ impl Followers {
             .collect()
     }
 
-    /// Whether the set's release understands the field `order` in the catalog's topics. `None` if the set has not
-    /// reported to this leader.
-    pub(super) fn supports_order(&self, cluster: &str, set: &str) -> Option<bool> {
-        Some(self.by_cluster.get(cluster)?.get(set)?.progress.knows_order)
-    }
-
     pub(super) fn has_applied(&self, cluster: &str, set: &str, version: &Version) -> bool {
         let report = self.by_cluster.get(cluster).and_then(|sets| sets.get(set));
         let applied = report.map(|report| &report.progress.applied);

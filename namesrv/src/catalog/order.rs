@@ -13,7 +13,6 @@ use minimq_protocol::catalog::setting::{Kind, Setting};
 use minimq_protocol::perm::READ_WRITE;
 use serde::{Deserialize, Serialize};
 
-use super::followers::Followers;
 use super::state::{Catalog, Catalogs};
 
 /// A change of an order configuration, which a name server forwards to the leader.
@@ -158,35 +157,17 @@ impl Catalogs {
     }
 
     /// Builds the proposal that makes `change`, and returns it with its cluster's name. `None` if no catalog has the
-    /// topic, or if some broker set's release does not support the entry's field `order`.
+    /// topic.
     pub(super) fn propose_order(
         &self,
         topic: &str,
         change: OrderChange,
-        followers: &Followers,
     ) -> Option<(String, Proposal)> {
         let CatalogTopic {
             cluster,
             catalog,
             mut entry,
         } = self.find_topic(topic)?;
-        // Add the field `order` to an entry only if all sets that are not retired run a release that supports it. A
-        // set's release is unknown until the set reports to this leader. Until then, an operator's change goes ahead,
-        // but `Adopt` is postponed.
-        let can_be_postponed = matches!(change, OrderChange::Adopt(_));
-        let accepts_order_field = |set| {
-            catalog.state_of(set) == SetState::Retired
-                || followers
-                    .supports_order(cluster, set)
-                    .unwrap_or(!can_be_postponed)
-        };
-        if entry.order.is_none()
-            && !catalog
-                .entries_of_kind(Kind::Set)
-                .all(|(set, _)| accepts_order_field(set))
-        {
-            return None;
-        }
         let order = match change {
             OrderChange::Set(order) => Some(order),
             OrderChange::Remove => None,

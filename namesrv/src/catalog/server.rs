@@ -252,10 +252,7 @@ impl CatalogServer {
             .await
             .map_err(|_| busy())?;
         log.catch_up().await?;
-        let proposed =
-            log.catalogs()
-                .borrow()
-                .propose_order(topic, change, &self.followers.borrow());
+        let proposed = log.catalogs().borrow().propose_order(topic, change);
         let Some((cluster, proposal)) = proposed else {
             return Ok(None);
         };

@@ -34,17 +34,11 @@ pub(super) struct LeadershipCheck {
 }
 
 impl Hello {
-    pub(super) fn ensure_supports_catalogs(
+    pub(super) fn ensure_protects_catalogs(
         &self,
         id: ServerId,
         needs_access_control: bool,
     ) -> Result<(), Refusal> {
-        if !self.keeps_catalogs {
-            let remark = format!(
-                "name server {id} cannot keep a catalog; upgrade it to mini-MQ 0.1.4 or later"
-            );
-            return Err(Refusal::new(Reason::MemberNotReady, remark));
-        }
         if needs_access_control && !self.checks_access {
             let remark = format!(
                 "name server {id} does not check access, and a catalog holds passwords; set aclEnable=true there"
@@ -209,7 +203,7 @@ impl CommandLog for Consensus {
                     {error}");
                 Refusal::new(Reason::MemberNotReady, remark)
             })?;
-            hello.ensure_supports_catalogs(id, needs_access_control)?;
+            hello.ensure_protects_catalogs(id, needs_access_control)?;
         }
         Ok(())
     }

@@ -258,7 +258,6 @@ impl Consensus {
             return Ok(());
         }
         // Only a leader can replace the former member.
-        check_peers_support_incarnations(&hellos)?;
         if hellos.values().any(|hello| hello.leads) {
             return Ok(());
         }
@@ -330,18 +329,14 @@ impl Consensus {
         hellos: &BTreeMap<ServerId, Hello>,
     ) -> Result<(), String> {
         let servers = members_in(hellos);
-        let has_new_incarnation = hellos.iter().any(|(id, hello)| hello.member(*id) != id.0);
-        if has_new_incarnation {
-            check_peers_support_incarnations(hellos)?;
-        }
         let members = metrics.membership_config.membership();
-        // If the log has a catalog, every member must support catalogs. Pause catalog changes, so that the first
+        // If the log has a catalog, every member must be fit to keep it. Pause catalog changes, so that the first
         // catalog cannot be created between this check and adding the members.
         let catalog_pause_guard = self.catalog_server.pause_changes().await;
         if self.log.read(Content::has_catalog) {
             for (id, hello) in hellos {
                 let checked =
-                    hello.ensure_supports_catalogs(*id, self.catalog_server.checks_access);
+                    hello.ensure_protects_catalogs(*id, self.catalog_server.checks_access);
                 checked.map_err(|refusal| refusal.remark)?;
             }
         }
@@ -364,7 +359,6 @@ impl Consensus {
                     .nodes()
                     .any(|(other, _)| ServerId::from_raft_id(*other) == slot)
             {
-                check_peers_support_incarnations(hellos)?;
                 return Err(format!(
                     "{slot} has lost its store, and has yet to begin a new one"
                 ));
@@ -488,17 +482,6 @@ fn members_in(hellos: &BTreeMap<ServerId, Hello>) -> BTreeMap<u64, ServerIdentit
         .iter()
         .map(|(slot, hello)| (hello.member(*slot), hello.server.clone()));
     members.collect()
-}
-
-/// Fails if a peer runs a release that cannot map an incarnation's Raft id to an address.
-fn check_peers_support_incarnations(hellos: &BTreeMap<ServerId, Hello>) -> Result<(), String> {
-    match hellos.iter().find(|(_, hello)| hello.member.is_none()) {
-        Some((id, _)) => Err(format!(
-            "a name server has lost its store, and {id} is too old to take it back. Upgrade {id}, or give the lost one \
-             an id that none had: in its controllerDLegerSelfId, and in controllerDLegerPeers of all"
-        )),
-        None => Ok(()),
-    }
 }
 
 fn describe(command: &Command) -> String {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use minimq_protocol::Command;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::header::AgreeRequest;
+use minimq_protocol::replication::release;
 use minimq_remoting::{CallError, Client};
 use openraft::error::{
     Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
@@ -54,7 +55,7 @@ pub(super) struct Hello {
     pub(super) peers: String,
     /// The members of its group, as far as it knows them. `None` while it starts.
     pub(super) members: Option<BTreeMap<u64, ServerIdentity>>,
-    /// Whether its release understands the Raft commands for catalogs.
+    /// Always set, because 0.1.7 refuses a member without it.
     #[serde(default)]
     pub(super) keeps_catalogs: bool,
     /// Its `aclEnable`.
@@ -63,7 +64,7 @@ pub(super) struct Hello {
     /// Whether its catalogs hold order configurations.
     #[serde(default)]
     pub(super) has_orders: bool,
-    /// Its Raft id. Earlier releases send `None`; their Raft id is always the slot's number.
+    /// Its Raft id. `None` from a name server that is too old.
     #[serde(default)]
     pub(super) member: Option<u64>,
     /// Whether it is the leader, with the support of a majority.
@@ -191,8 +192,16 @@ impl Network {
     }
 
     pub(super) async fn hello(&self, to: ServerId) -> Result<Hello, PeerCallError> {
-        self.call(to, agree_request(to, None, step::HELLO), HELLO_TIMEOUT)
-            .await
+        let hello: Hello = self
+            .call(to, agree_request(to, None, step::HELLO), HELLO_TIMEOUT)
+            .await?;
+        match hello.member {
+            Some(_) => Ok(hello),
+            None => Err(PeerCallError::Refused(release::too_old(
+                &to.to_string(),
+                release::BEFORE_0_1_5,
+            ))),
+        }
     }
 
     async fn call<T: DeserializeOwned>(

@@ -61,7 +61,7 @@ impl State {
             Err(refusal) if self.catalogs().order_of(topic).is_some() => {
                 return Err(Refusal::error(refusal));
             }
-            // The leader may run an older release that cannot put orders into a catalog. Store the value in the local
+            // There may be no leader. Store the value in the local
             // file, from which `migrate_orders_to_catalog` moves it later.
             Err(_) => false,
         };

@@ -8,6 +8,9 @@ use crate::body::body;
 /// A header field of `UPDATE_BROKER_CONFIG`. If present, the request must have exactly one configuration key, which is
 /// stored in the catalog. A key with an empty value is removed from the catalog.
 pub const CLUSTER_FIELD: &str = "catalogKeys";
+/// A header field of `UPDATE_BROKER_CONFIG`. If present, the keys are no longer altered at this broker, and their values
+/// in the body are ignored.
+pub const UNSET_FIELD: &str = "unsetKeys";
 /// A header field of `GET_BROKER_CONFIG`. If present, the answer's body is [`KeyOrigins`], and its header carries this
 /// field too.
 pub const ORIGINS_FIELD: &str = "keyOrigins";
@@ -108,11 +111,10 @@ body! {
     /// an update request.
     #[non_exhaustive]
     pub struct KeyOrigins: Standard {
+        /// For each key that `mqadmin broker alter` has set, the value that it has once it is unset.
+        altered: BTreeMap<String, String> = "altered";
         /// Maps each key to a human-readable description of its value's source.
         origins: BTreeMap<String, String> = "origins";
-        /// Keys that were changed at run time, but will lose that change when the broker restarts. Each value names the
-        /// source that wins at startup, such as the command line.
-        overridden_at_start: BTreeMap<String, String> = "overriddenAtStart";
         /// For each key whose value comes from the catalog, the value that the broker would use otherwise.
         own_values: BTreeMap<String, String> = "ownValues";
     }

@@ -157,8 +157,7 @@ body! {
     pub struct Progress: Standard {
         /// The version that the set has applied, apart from `pending`.
         applied: Version = "applied";
-        /// Whether the set's software understands the field `order` in topic entries. Release 0.1.4 does not, and lists
-        /// such entries in `pending`.
+        /// Always set, because a name server of 0.1.7 otherwise puts no order into the catalog.
         knows_order: bool = "knowsOrder";
         /// What the set could not apply, as lines for operators. The leader keeps only the first few.
         pending: Vec<String> = "pending";

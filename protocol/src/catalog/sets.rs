@@ -46,8 +46,7 @@ body! {
         /// Whether the broker has seen the catalog since it started or became master.
         is_caught_up: bool = "isCaughtUp";
         is_master: bool = "isMaster";
-        /// Whether the broker's release can apply broker configuration keys from the catalog. Release 0.1.5 cannot, and
-        /// lists those entries in `pending`.
+        /// Always set, because `mqadmin` of 0.1.7 otherwise puts no broker key into the catalog.
         knows_broker_keys: bool = "knowsBrokerKeys";
         /// Whether the broker currently has no filter server on which to run deployed filters.
         lacks_filter_server: bool = "lacksFilterServer";

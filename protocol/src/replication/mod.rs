@@ -2,4 +2,5 @@
 
 pub mod epoch;
 pub mod member_health;
+pub mod release;
 pub mod standby;

@@ -66,7 +66,7 @@ impl ClientDialer {
         let answer = connection.call(&introduction.to_frame()).await?;
         if answer.code != response::SUCCESS {
             return Err(Refusal::error(format!(
-                "{address} is older than mini-MQ 0.1.6, or takes no clients of this gateway: {}",
+                "{address} is no server of mini-MQ, or takes no clients of this gateway: {}",
                 answer.remark().trim()
             )));
         }

@@ -120,9 +120,7 @@ impl TopologyWatch {
             .call(name_server, request, self.timings.name_server_timeout);
         let answer = call.await.map_err(|error| error.to_string())?;
         if answer.code != response::SUCCESS {
-            return Err(format!(
-                "{name_server} is no name server of mini-MQ 0.1.6 or later"
-            ));
+            return Err(format!("{name_server} is no name server of mini-MQ"));
         }
         Topology::from_json(&answer.body)
             .map(Arc::new)

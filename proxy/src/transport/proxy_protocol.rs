@@ -2,20 +2,17 @@
 //! address (<https://www.haproxy.org/download/2.6/doc/proxy-protocol.txt>).
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use minimq_common::grpc::Networks;
+use ppp::{v1, v2};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::TcpStream;
 
 const V1_PREFIX: &[u8] = b"PROXY ";
 const MAX_V1_LINE_BYTES: usize = 107;
 const V2_SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
-const V2_COMMAND_LOCAL: u8 = 0x20;
-const V2_COMMAND_PROXY: u8 = 0x21;
-const V2_FAMILY_TCP4: u8 = 0x11;
-const V2_FAMILY_TCP6: u8 = 0x21;
 
 /// Returns the client's address, or `None` if the connection ends or stays silent, as in a port probe.
 ///
@@ -75,60 +72,50 @@ async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
         }
         line.push(stream.read_u8().await?);
     }
-    let line = String::from_utf8_lossy(&line);
-    let words: Vec<&str> = line.trim_end().split(' ').collect();
-    match words[..] {
-        [_, "UNKNOWN", ..] => Ok(None),
-        [
-            _,
-            "TCP4" | "TCP6",
-            ip,
-            _destination_ip,
-            port,
-            _destination_port,
-        ] => match (ip.parse(), port.parse()) {
-            (Ok(ip), Ok(port)) => Ok(Some(SocketAddr::new(ip, port))),
-            _ => Err(malformed_header()),
+    Ok(
+        match v1::Header::try_from(&*line)
+            .map_err(|_| malformed_header())?
+            .addresses
+        {
+            v1::Addresses::Tcp4(addresses) => {
+                Some((addresses.source_address, addresses.source_port).into())
+            }
+            v1::Addresses::Tcp6(addresses) => {
+                Some((addresses.source_address, addresses.source_port).into())
+            }
+            v1::Addresses::Unknown => None,
         },
-        _ => Err(malformed_header()),
-    }
+    )
 }
 
+/// Reads what follows the signature: two bytes of kinds, a length, and that many bytes.
 async fn read_binary(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<SocketAddr>> {
-    let [command, family] = stream.read_u16().await?.to_be_bytes();
-    let len = stream.read_u16().await?;
-    let mut payload = stream.take(len.into());
-    let client = match (command, family) {
-        (V2_COMMAND_PROXY, V2_FAMILY_TCP4) => Some(read_source::<4>(&mut payload).await?),
-        (V2_COMMAND_PROXY, V2_FAMILY_TCP6) => Some(read_source::<16>(&mut payload).await?),
-        (V2_COMMAND_PROXY | V2_COMMAND_LOCAL, _) => None,
-        _ => return Err(malformed_header()),
-    };
-    // Skip the optional extensions that follow the addresses.
-    tokio::io::copy(&mut payload, &mut tokio::io::sink()).await?;
-    if payload.limit() > 0 {
-        return Err(malformed_header());
-    }
-    Ok(client)
-}
-
-/// Reads the source and destination addresses (`LEN` bytes each) and ports, and returns the source.
-async fn read_source<const LEN: usize>(
-    stream: &mut (impl AsyncRead + Unpin),
-) -> io::Result<SocketAddr>
-where
-    IpAddr: From<[u8; LEN]>,
-{
-    let mut addresses = [[0; LEN]; 2];
-    stream.read_exact(addresses.as_flattened_mut()).await?;
-    let port = stream.read_u16().await?;
-    let _destination_port = stream.read_u16().await?;
-    Ok(SocketAddr::new(addresses[0].into(), port))
+    let (kinds, len) = (stream.read_u16().await?, stream.read_u16().await?);
+    let mut bytes = [&V2_SIGNATURE[..], &kinds.to_be_bytes(), &len.to_be_bytes()].concat();
+    stream.take(len.into()).read_to_end(&mut bytes).await?;
+    let header = v2::Header::try_from(&*bytes).map_err(|_| malformed_header())?;
+    Ok(match header.addresses {
+        _ if header.command != v2::Command::Proxy || header.protocol != v2::Protocol::Stream => {
+            None
+        }
+        v2::Addresses::IPv4(addresses) => {
+            Some((addresses.source_address, addresses.source_port).into())
+        }
+        v2::Addresses::IPv6(addresses) => {
+            Some((addresses.source_address, addresses.source_port).into())
+        }
+        v2::Addresses::Unspecified | v2::Addresses::Unix(_) => None,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const V2_COMMAND_LOCAL: u8 = 0x20;
+    const V2_COMMAND_PROXY: u8 = 0x21;
+    const V2_FAMILY_TCP4: u8 = 0x11;
+    const V2_FAMILY_TCP6: u8 = 0x21;
     use crate::transport::mutation::mutate;
 
     fn binary(command: u8, family: u8, content: &[u8]) -> Vec<u8> {

@@ -39,7 +39,7 @@ fn join() -> impl Strategy<Value = Join> {
         |(member, newest_epoch, broker_name, access_key)| Join {
             needs_snapshot: newest_epoch % 2 == 0,
             wants_users: newest_epoch % 3 == 0,
-            log_file_size: (newest_epoch > 0).then_some(newest_epoch),
+            log_file_size: newest_epoch,
             member,
             newest_epoch,
             broker_name,
@@ -55,6 +55,7 @@ fn frame() -> impl Strategy<Value = Frame> {
             Frame::MasterLog(MasterLog {
                 features: MasterFeatures {
                     checks_forwarded: end % 2 == 0,
+                    is_recent: first % 2 == 0,
                     has_short_lease: newest_epoch % 2 == 0,
                 },
                 journaling_role: [

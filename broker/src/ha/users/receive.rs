@@ -9,34 +9,24 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use minimq_common::acl::{UserError, Users, replace_users};
-use minimq_protocol::code::response;
-use minimq_protocol::json::{self, FromValue, Limits};
 use tokio::sync::watch;
 
 use super::ReplicatedUsers;
 use super::files::Revision;
-use crate::base::{MasterTable, PeerError, Target, may_block};
+use crate::base::may_block;
 use crate::ha::Replication;
 use crate::ha::frame::UsersPart;
 
 /// Maximum size of the users as JSON; far more than admin requests can create.
 const MAX_LEN: usize = 64 << 20;
-const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// In the error messages, "it" and "its" refer to the master.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::ha) enum ReceiveError {
     #[error("this slave cannot store its users: {0}")]
     Unusable(#[from] UserError),
-    #[error(
-        "it refuses to list its users ({0}): set innerClientAuthenticationCredentials to one of its Super users"
-    )]
-    Refused(String),
-    #[error("it does not list its users: {0}")]
-    Call(PeerError),
 }
 
 struct Received {
@@ -50,9 +40,6 @@ enum Phase {
     /// Nothing has arrived yet. A master that replicates users sends them before any log data, so the first data shows
     /// whether it does.
     Undecided,
-    /// The log arrived without users. A master of an earlier release may still have users, so they have to be
-    /// requested.
-    MustFetch,
     MustStore(Received),
     /// The master's users are stored. `stored` holds them as they became active, to detect a local edit.
     Stored {
@@ -93,7 +80,7 @@ impl<'b> UserReceiver<'b> {
 
     pub(in crate::ha) fn on_log_data(&mut self) {
         if self.is_undecided() {
-            self.phase = Phase::MustFetch;
+            self.phase = Phase::Idle;
         }
     }
 
@@ -143,18 +130,6 @@ impl<'b> UserReceiver<'b> {
             return Ok(());
         };
         match std::mem::replace(&mut self.phase, Phase::Idle) {
-            Phase::MustFetch => {
-                if let Some(master_users) = self.fetch().await? {
-                    let no_revision = 0;
-                    may_block(|| {
-                        users.replace_with_master_users(
-                            master_users,
-                            no_revision,
-                            self.ha.is_new_slave(),
-                        )
-                    })?;
-                }
-            }
             Phase::MustStore(received) => {
                 let changes = users.control.changes();
                 users
@@ -179,43 +154,6 @@ impl<'b> UserReceiver<'b> {
         users.has_joined.store(true, Ordering::Relaxed);
         Ok(())
     }
-
-    /// Requests the users from a master of an earlier release, which does not replicate them. Otherwise a rolling
-    /// upgrade would lose them, when this slave becomes master and sends its own users to the old master. Returns
-    /// `None` if the master's address is unknown or the master has no ACL 2.0.
-    async fn fetch(&self) -> Result<Option<Users>, ReceiveError> {
-        let Some(master_addresses) = self.ha.master.places() else {
-            return Ok(None);
-        };
-        let list = |table| {
-            self.ha
-                .peers
-                .table(Target::new(&master_addresses.clients, FETCH_TIMEOUT), table)
-        };
-        let users = match list(MasterTable::Users).await {
-            // The master has ACL 2.0 off, or does not support it.
-            Err(PeerError::Refused {
-                code: response::SYSTEM_ERROR | response::REQUEST_CODE_NOT_SUPPORTED,
-                ..
-            }) => return Ok(None),
-            Err(PeerError::Refused {
-                code: response::NO_PERMISSION,
-                remark,
-            }) => return Err(ReceiveError::Refused(remark)),
-            answer => answer.map_err(ReceiveError::Call)?,
-        };
-        let acls = list(MasterTable::Acls).await.map_err(ReceiveError::Call)?;
-        Ok(Some(may_block(|| {
-            Users::from_lists(&decode_list(&users)?, &decode_list(&acls)?)
-        })?))
-    }
-}
-
-fn decode_list<T: FromValue>(body: &[u8]) -> Result<Vec<T>, UserError> {
-    if body.is_empty() {
-        return Ok(Vec::new());
-    }
-    Ok(json::decode_with(body, Limits::LARGE)?)
 }
 
 impl ReplicatedUsers {

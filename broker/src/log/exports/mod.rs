@@ -14,8 +14,6 @@
 //! * Empty (`mark_for_import`): this broker is a slave that polls its tables from a master without a journal. The files
 //!   are then the only copy of the tables on disk, so even its own exports must look foreign.
 
-pub(crate) mod legacy;
-
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -26,6 +24,7 @@ use minimq_common::atomic_file::AtomicFileError;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 
 use crate::base::{Mutex, rank};
+use crate::migrate::table_changes;
 
 pub(crate) const TOPICS: &str = "topics.json";
 pub(crate) const GROUPS: &str = "subscriptionGroup.json";
@@ -93,7 +92,8 @@ impl Exports {
         let checksums = self.checksums.lock();
         let known = checksums.as_ref().and_then(|checksums| checksums.get(name));
         let is_unknown = |checksum| known.is_none_or(|known| !known.contains(&checksum));
-        Ok(self.checksum_of(name)?.is_some_and(is_unknown) || legacy::exists(&self.path(name))?)
+        Ok(self.checksum_of(name)?.is_some_and(is_unknown)
+            || table_changes::exists(&self.path(name))?)
     }
 
     /// Whether this broker has exported here before, and no file has become foreign since.
@@ -111,7 +111,7 @@ impl Exports {
         match std::fs::read(&path) {
             Ok(bytes) => Ok(Some(crc32fast::hash(&bytes))),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(legacy::io_error("read", &path, error)),
+            Err(error) => Err(table_changes::io_error("read", &path, error)),
         }
     }
 
@@ -138,7 +138,7 @@ impl Exports {
         }
         *checksums = Some(current);
         for name in [TOPICS, GROUPS] {
-            legacy::remove(&self.path(name))?;
+            table_changes::remove(&self.path(name))?;
         }
         self.is_covered_by_journal.store(true, Ordering::Release);
         Ok(())

@@ -12,7 +12,7 @@ use minimq_common::listen::Listens;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
 use minimq_protocol::Command;
 use minimq_protocol::body::DataVersion;
-use minimq_protocol::catalog::broker_keys::{CLUSTER_FIELD, ORIGINS_FIELD};
+use minimq_protocol::catalog::broker_keys::{CLUSTER_FIELD, ORIGINS_FIELD, UNSET_FIELD};
 use minimq_protocol::code::response;
 use minimq_protocol::header::GetBrokerConfigResponse;
 
@@ -127,6 +127,12 @@ fn update_locally(
     request: &Command,
     requested: &PropertiesFile,
 ) -> Result<PendingResponse, Refusal> {
+    // Unsetting is a change to the hidden values, with the same checks as any other.
+    let is_unset = request.ext.contains(UNSET_FIELD);
+    let unset_values = is_unset
+        .then(|| broker.catalog.keys.unset_values(requested))
+        .transpose()?;
+    let requested = unset_values.as_ref().unwrap_or(requested);
     check_changes(broker, requested).map_err(Refusal::error)?;
     let retention_reductions = broker.metadata.reductions_by_settings(requested);
     // Name servers learn `brokerPermission` as part of each topic's permission, and reread a master's topics only when
@@ -145,17 +151,18 @@ fn update_locally(
     let (update, retention_write) = broker
         .metadata
         .update_with_reductions(&retention_reductions, apply_changes)?;
-    for (key, origin) in &update.overridden_at_start {
-        tracing::warn!(key, "at the next start {origin} will override this change");
+    if is_unset {
+        broker.catalog.keys.unset(requested)?;
     }
     if update.changed("listenPort") {
         tracing::warn!(
             "routes name the new listenPort at once, but the broker keeps the port of its start until it is restarted"
         );
     }
-    if requested
-        .entries()
-        .any(|entry| entry.key.trim() == "fileReservedTime")
+    if !is_unset
+        && requested
+            .entries()
+            .any(|entry| entry.key.trim() == "fileReservedTime")
     {
         // The new value also applies to the existing log, in place of the recorded retention periods.
         broker.log.on_retention_set_by_request();

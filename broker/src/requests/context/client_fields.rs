@@ -32,7 +32,7 @@ const CARRIED_FIELDS: [(&str, &str); 4] = [
 pub(super) struct Signing {
     /// This broker has an account, and replaces the client's signature with its own.
     pub(super) has_account: bool,
-    /// The master is known to remove the added fields before it checks a signature. Earlier releases do not.
+    /// The master is known to remove the added fields before it checks a signature. RocketMQ's does not.
     pub(super) master_knows_fields: bool,
 }
 
@@ -44,7 +44,7 @@ pub(super) fn wrap_forwarded(request: &Command, source: Source, signing: Signing
     forwarded.ext.remove(CLIENT_ADDRESS_FIELD);
     forwarded.ext.remove(CLIENT_GATEWAY_FIELD);
     if !signing.has_account && !signing.master_knows_fields {
-        // Add no fields, because a master of an earlier release would check the client's signature against them too,
+        // Add no fields, because RocketMQ's master would check the client's signature against them too,
         // and reject the request.
         return forwarded;
     }

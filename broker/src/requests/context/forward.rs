@@ -137,7 +137,7 @@ pub(crate) fn may_leave_to_master(broker: &Broker) -> bool {
 fn is_slave_of_elected_master(broker: &Broker) -> bool {
     broker.config.get().is_slave()
         && broker.role.uses_elections()
-        // A master of an earlier release would not check the client's rights on a forwarded request.
+        // RocketMQ's master would not check the client's rights on a forwarded request.
         && !broker.master.skips_forwarded_permission_checks()
         && broker.master.unreachable_for() < broker.timings.master_wait * MAX_MASTER_WAITS
 }

@@ -244,16 +244,5 @@ pub(super) async fn load(
         let is_compiled_or_rejected = answer.code != STILL_COMPILING;
         registry.set_module_processed(server, &attachment.hash, is_compiled_or_rejected);
     }
-    // The broker has already validated an SQL expression, so a server that refuses one must run an older release. The
-    // server's error (an empty module, or unknown syntax) would be misleading, so add advice.
-    if answer.code != response::SUCCESS
-        && attachment.and_then(FilterAttachment::expression).is_some()
-    {
-        let remark = format!(
-            "{}. Upgrade the filter server to this broker's release",
-            answer.remark()
-        );
-        return Ok(answer.with_remark(remark));
-    }
     Ok(answer)
 }

@@ -24,8 +24,8 @@ use minimq_protocol::header::{
     GetTopicStatsInfoRequest, HEARTBEAT_TIMEOUT_FIELD, HandOverRequest, HandOverResponse,
     MASTER_ADDRESS_FIELD, MASTER_EPOCH, NAME_SERVER_COUNT_FIELD, NAME_SERVER_TIME,
     QueryConsumerOffsetRequest, QueryDataVersionRequest, QueryDataVersionResponse, REPLACED_MASTER,
-    REVEAL_PASSWORDS, ReadLogRequest, RegisterBrokerRequest, RegisterBrokerResponse,
-    ReportMemberRequest, ReportMemberResponse, STARTED_MS_AGO_FIELD, STRICT_END_FIELD, TAKES_PARTS,
+    ReadLogRequest, RegisterBrokerRequest, RegisterBrokerResponse, ReportMemberRequest,
+    ReportMemberResponse, STARTED_MS_AGO_FIELD, STRICT_END_FIELD, TAKES_PARTS,
     UnRegisterBrokerRequest,
 };
 use minimq_protocol::replication::member_health::{
@@ -429,14 +429,8 @@ impl Peers for RemotePeers {
             MasterTable::Offsets => request::GET_ALL_CONSUMER_OFFSET,
             MasterTable::DelayOffsets => request::GET_ALL_DELAY_OFFSET,
             MasterTable::Settings => request::GET_BROKER_CONFIG,
-            MasterTable::Users => request::AUTH_LIST_USER,
-            MasterTable::Acls => request::AUTH_LIST_ACL,
         };
-        let mut command = Command::request(code);
-        if matches!(table, MasterTable::Users) {
-            command.ext.push("reveal", REVEAL_PASSWORDS);
-        }
-        self.call(master, command, |answer| Ok(answer.body))
+        self.call(master, Command::request(code), |answer| Ok(answer.body))
     }
 
     fn connect_for_log(&self, address: &str) -> BoxFuture<'static, io::Result<LogStream>> {

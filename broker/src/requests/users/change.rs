@@ -246,7 +246,7 @@ impl ClientChange<'_> {
             .get(REVISION_FIELD)
             .and_then(|text| text.parse().ok())
         else {
-            // The master runs an earlier release, or has ACL 2.0 off. It replicates no users, so change them locally.
+            // The master is RocketMQ's, or has ACL 2.0 off. It replicates no users, so change them locally.
             let edit = self.prepare_edit()?;
             may_block(|| {
                 replication.change_local_users(repeat_hash(self.request), |users| {
@@ -302,7 +302,7 @@ impl ClientChange<'_> {
             ))
         })?;
         match answer.code {
-            // An earlier release does not know the request code. The caller then finds no `REVISION_FIELD` in the
+            // RocketMQ's master does not know the request code. The caller then finds no `REVISION_FIELD` in the
             // answer.
             response::SUCCESS | response::REQUEST_CODE_NOT_SUPPORTED => Ok(answer),
             code => Err(Refusal {

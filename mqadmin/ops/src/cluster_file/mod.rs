@@ -34,7 +34,7 @@ pub async fn export(cx: &Context, cluster: Option<&str>) -> Result<Report, Failu
     let mut state = state::read(cx, cluster, None).await?;
     state.forget_leaving_topics();
     let document = export::document(cx, &state.sets).await?;
-    let text = serde_yaml_ng::to_string(&document)
+    let text = minimq_common::yaml::to_text(&document)
         .map_err(|error| Failure::Refused(format!("cannot write YAML: {error}")))?;
     Ok(Report::new(document).paragraph(&text))
 }

@@ -1,21 +1,18 @@
-//! Reads and parses a cluster file within limits on size and depth, and finds the line numbers of its keys for error
-//! messages. The parser reports positions only in errors. So to find a key's line, a *walk* parses the file again, and
-//! fails on purpose at that key.
+//! Reads and parses a cluster file within limits on size and depth, and finds the lines of its keys for error messages.
 
-use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::fmt;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use minimq_common::user_text;
-use serde::de::{
-    DeserializeOwned, DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor,
-};
+use minimq_common::{user_text, yaml};
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_saphyr::budget::BudgetBreach;
+use serde_saphyr::{Error, Spanned};
 
 use crate::failure::{Failure, cannot};
 
-/// Maximum number of diagnostics printed. Finding the line of each takes a pass over the file.
+/// Maximum number of diagnostics printed.
 const MAX_LISTED: usize = 20;
 /// A section (depth 1) or an entry such as a topic (depth 2) may be empty. Deeper keys are settings, which need a
 /// value.
@@ -25,9 +22,6 @@ const MAX_BYTES: usize = 16 << 20;
 /// Maximum number of values after YAML aliases are expanded.
 const MAX_VALUES: usize = 1_000_000;
 const MAX_DEPTH: usize = 32;
-/// The YAML parser's time grows with the square of the number of open brackets, so they are counted before parsing. The
-/// limit is far above `MAX_DEPTH`, because the count includes brackets in comments and strings.
-const MAX_OPEN_BRACKETS: usize = 256;
 
 /// An error or warning about a key of the file.
 #[derive(Clone, PartialEq, Eq)]
@@ -49,6 +43,7 @@ impl Diagnostic {
 pub(super) struct SourceFile {
     path: PathBuf,
     text: String,
+    outline: Outline,
 }
 
 impl SourceFile {
@@ -66,16 +61,23 @@ impl SourceFile {
         }
         let text = user_text::read(&bytes)
             .map_err(|error| Failure::Refused(format!("{display_path}: {error}")))?;
-        if has_too_many_open_brackets(&text) {
+        let mut source = Self {
+            path: path.to_owned(),
+            text,
+            outline: Outline::Null,
+        };
+        source.outline = source.parse()?;
+        if matches!(source.outline, Outline::Null) {
             return Err(Failure::Refused(format!(
-                "{display_path}: {}",
-                too_deep_message()
+                "{display_path}: the file is empty"
             )));
         }
-        Ok(Self {
-            path: path.to_owned(),
-            text: text.replace("\r\n", "\n").replace('\r', "\n"),
-        })
+        match source.outline.missing_value(0) {
+            Some(Child { key, line, .. }) => Err(Failure::Refused(format!(
+                "{display_path}:{line}: {key}: the value is missing"
+            ))),
+            None => Ok(source),
+        }
     }
 
     /// Resolves a path relative to the folder of the cluster file.
@@ -84,15 +86,31 @@ impl SourceFile {
     }
 
     pub(super) fn parse<T: DeserializeOwned>(&self) -> Result<T, Failure> {
-        self.walk(&[])
-            .and_then(|()| serde_yaml_ng::from_str(&self.text))
-            .map_err(|error| {
-                Failure::Refused(format!(
-                    "{}: {error}{}",
-                    self.file_and_line(Some(&error)),
-                    self.syntax_hint().unwrap_or_default()
-                ))
-            })
+        let mut options = yaml::options();
+        options.budget = serde_saphyr::budget! {
+            max_depth: MAX_DEPTH,
+            max_nodes: MAX_VALUES,
+            max_events: 2 * MAX_VALUES,
+            max_total_scalar_bytes: MAX_BYTES,
+            // A file may give the same settings to all its topics.
+            enforce_alias_anchor_ratio: false,
+        };
+        serde_saphyr::from_str_with_options(&self.text, options).map_err(|error| {
+            let line = error.location().map(|at| at.line());
+            let hint = self.syntax_hint().unwrap_or_default();
+            Failure::Refused(format!(
+                "{}: {}{hint}",
+                self.place(line),
+                describe_error(&error)
+            ))
+        })
+    }
+
+    fn place(&self, line: Option<u64>) -> String {
+        match line {
+            Some(line) => format!("{}:{line}", self.path.display()),
+            None => self.path.display().to_string(),
+        }
     }
 
     /// Looks for common causes of syntax errors that the parser's message does not name.
@@ -116,13 +134,9 @@ impl SourceFile {
             .iter()
             .take(MAX_LISTED)
             .map(|Diagnostic { path, text }| {
-                // For a key that the file omits, use the line of its nearest parent.
-                let error_at_key = (1..=path.len())
-                    .rev()
-                    .find_map(|len| self.walk(&path[..len]).err());
                 format!(
                     "{}: {}: {text}",
-                    self.file_and_line(error_at_key.as_ref()),
+                    self.place(self.outline.line_of(path)),
                     path.join(".")
                 )
             });
@@ -147,23 +161,6 @@ impl SourceFile {
             self.describe(diagnostics).join("\n")
         )))
     }
-
-    fn file_and_line(&self, error: Option<&serde_yaml_ng::Error>) -> String {
-        match error.and_then(serde_yaml_ng::Error::location) {
-            Some(location) => format!("{}:{}", self.path.display(), location.line()),
-            None => self.path.display().to_string(),
-        }
-    }
-
-    /// Returns an error with the line of the key at `stop_at`. If `stop_at` is empty, only validates the document.
-    fn walk(&self, stop_at: &[String]) -> Result<(), serde_yaml_ng::Error> {
-        let walk = Walk {
-            stop_at,
-            depth: 0,
-            size: &ExpandedSize::default(),
-        };
-        walk.deserialize(serde_yaml_ng::Deserializer::from_str(&self.text))
-    }
 }
 
 fn too_large_message() -> String {
@@ -174,156 +171,115 @@ fn too_large_message() -> String {
     )
 }
 
-fn too_deep_message() -> String {
-    format!(
-        "a cluster file may be nested {MAX_DEPTH} levels deep: check its brackets and indentation"
-    )
-}
-
-fn has_too_many_open_brackets(text: &str) -> bool {
-    let mut open = 0usize;
-    text.bytes().any(|byte| {
-        match byte {
-            b'[' | b'{' => open += 1,
-            b']' | b'}' => open = open.saturating_sub(1),
-            _ => {}
+fn describe_error(error: &Error) -> String {
+    match error {
+        Error::AliasError { error, .. } => describe_error(error),
+        Error::Budget {
+            breach: BudgetBreach::Depth { .. },
+            ..
+        } => {
+            format!(
+                "a cluster file may be nested {MAX_DEPTH} levels deep: check its brackets and indentation"
+            )
         }
-        open > MAX_OPEN_BRACKETS
-    })
-}
-
-/// The size of what a walk has visited so far. It can exceed the file's size, because the parser expands each YAML
-/// alias.
-#[derive(Default)]
-struct ExpandedSize {
-    values: Cell<usize>,
-    bytes: Cell<usize>,
-}
-
-fn add_or_fail_over_limit<E: Error>(sum: &Cell<usize>, more: usize, limit: usize) -> Result<(), E> {
-    sum.set(sum.get() + more);
-    if sum.get() > limit {
-        return Err(E::custom(too_large_message()));
-    }
-    Ok(())
-}
-
-/// A serde visitor that validates the document. It fails at an exceeded limit, a duplicate key, a setting without a
-/// value, or the key at `stop_at`.
-#[derive(Clone, Copy)]
-struct Walk<'p> {
-    /// The path of a key, relative to the visited value. Empty if the walk does not stop inside this value.
-    stop_at: &'p [String],
-    depth: usize,
-    size: &'p ExpandedSize,
-}
-
-impl Walk<'_> {
-    fn child(self, key: &str) -> Self {
-        let stop_at = match self.stop_at {
-            [first, rest @ ..] if first == key => rest,
-            _ => &[],
-        };
-        Self {
-            stop_at,
-            depth: self.depth + 1,
-            ..self
-        }
+        Error::Budget { .. } | Error::AliasReplayLimitExceeded { .. } => too_large_message(),
+        Error::DuplicateMappingKey { key: Some(key), .. } => format!("{key} is given twice"),
+        other => other.render_with_formatter(&serde_saphyr::UserMessageFormatter),
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Walk<'_> {
-    type Value = ();
+/// The keys of a document with their lines, and without their values.
+enum Outline {
+    Null,
+    Scalar,
+    /// A map, or a list with its indexes as keys.
+    Parent(Vec<Child>),
+}
 
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
-        if self.depth > MAX_DEPTH {
-            return Err(D::Error::custom(too_deep_message()));
+struct Child {
+    key: String,
+    line: u64,
+    value: Outline,
+}
+
+impl Outline {
+    fn children(&self) -> &[Child] {
+        match self {
+            Self::Parent(children) => children,
+            Self::Null | Self::Scalar => &[],
         }
-        add_or_fail_over_limit(&self.size.values, 1, MAX_VALUES)?;
-        deserializer.deserialize_any(self)
+    }
+
+    /// For a key that the file omits, the line of its nearest parent.
+    fn line_of(&self, path: &[String]) -> Option<u64> {
+        let (key, rest) = path.split_first()?;
+        let child = self.children().iter().find(|child| child.key == *key)?;
+        child.value.line_of(rest).or(Some(child.line))
+    }
+
+    /// The first setting without a value. `depth` is that of `self`.
+    fn missing_value(&self, depth: usize) -> Option<&Child> {
+        self.children().iter().find_map(|child| match child.value {
+            Self::Null if depth >= ENTRY_DEPTH => Some(child),
+            _ => child.value.missing_value(depth + 1),
+        })
     }
 }
 
-macro_rules! accept {
+impl<'de> Deserialize<'de> for Outline {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(OutlineVisitor)
+    }
+}
+
+struct OutlineVisitor;
+
+macro_rules! scalars {
     ($($method:ident: $scalar:ty),*) => {
-        $(fn $method<E>(self, _: $scalar) -> Result<(), E> {
-            Ok(())
+        $(fn $method<E>(self, _: $scalar) -> Result<Outline, E> {
+            Ok(Outline::Scalar)
         })*
     };
 }
 
-impl<'de> Visitor<'de> for Walk<'_> {
-    type Value = ();
+impl<'de> Visitor<'de> for OutlineVisitor {
+    type Value = Outline;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("a value without a tag")
     }
 
-    accept!(visit_bool: bool, visit_i64: i64, visit_u64: u64, visit_i128: i128, visit_u128: u128, visit_f64: f64);
+    scalars!(visit_bool: bool, visit_i64: i64, visit_u64: u64, visit_i128: i128, visit_u128: u128, visit_f64: f64, visit_str: &str);
 
-    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
-        add_or_fail_over_limit(&self.size.bytes, text.len(), MAX_BYTES)
+    fn visit_none<E>(self) -> Result<Outline, E> {
+        Ok(Outline::Null)
     }
 
-    fn visit_none<E: Error>(self) -> Result<(), E> {
-        Err(E::custom("the file is empty"))
+    fn visit_unit<E>(self) -> Result<Outline, E> {
+        Ok(Outline::Null)
     }
 
-    fn visit_unit<E: Error>(self) -> Result<(), E> {
-        if self.depth > ENTRY_DEPTH {
-            return Err(E::custom("the value is missing"));
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Outline, A::Error> {
+        let mut children = Vec::new();
+        while let Some(item) = list.next_element::<Spanned<Outline>>()? {
+            children.push(Child {
+                key: children.len().to_string(),
+                line: item.referenced.line(),
+                value: item.value,
+            });
         }
-        Ok(())
+        Ok(Outline::Parent(children))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
-        let mut index = 0usize;
-        while list
-            .next_element_seed(self.child(&index.to_string()))?
-            .is_some()
-        {
-            index += 1;
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Outline, A::Error> {
+        let mut children = Vec::new();
+        while let Some((key, value)) = map.next_entry::<Spanned<String>, Outline>()? {
+            children.push(Child {
+                key: key.value,
+                line: key.referenced.line(),
+                value,
+            });
         }
-        Ok(())
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let mut forbidden_keys = BTreeSet::new();
-        // To stop at the requested key, treat it as a duplicate.
-        if let [key] = self.stop_at {
-            forbidden_keys.insert(key.clone());
-        }
-        while let Some(key) = map.next_key_seed(UniqueKey(&forbidden_keys))? {
-            add_or_fail_over_limit(&self.size.bytes, key.len(), MAX_BYTES)?;
-            map.next_value_seed(self.child(&key))?;
-            forbidden_keys.insert(key);
-        }
-        Ok(())
-    }
-}
-
-/// Deserializes a map key, and fails if it is in the given set.
-struct UniqueKey<'k>(&'k BTreeSet<String>);
-
-impl<'de> DeserializeSeed<'de> for UniqueKey<'_> {
-    type Value = String;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<String, D::Error> {
-        deserializer.deserialize_str(self)
-    }
-}
-
-impl Visitor<'_> for UniqueKey<'_> {
-    type Value = String;
-
-    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("a name")
-    }
-
-    fn visit_str<E: Error>(self, key: &str) -> Result<String, E> {
-        if self.0.contains(key) {
-            return Err(E::custom(format!("{key} is given twice")));
-        }
-        Ok(key.to_owned())
+        Ok(Outline::Parent(children))
     }
 }

@@ -133,7 +133,7 @@ fn from_file(file: Option<PathBuf>) -> Result<Option<Account>, Failure> {
 
 /// An error has only the line's number, because the parser's message may quote the secret.
 fn parse_tools_file(text: &str) -> Result<ToolsFile, String> {
-    let file = serde_yaml_ng::from_str::<Option<ToolsFile>>(text).map_err(|error| {
+    let file = minimq_common::yaml::parse::<Option<ToolsFile>>(text.as_bytes()).map_err(|error| {
         let line = error.location().map_or(1, |at| at.line());
         format!(
             "the YAML is invalid at or before line {line}: write each key once, without a tab before it and with a blank \

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use minimq_client::Error;
 use minimq_protocol::body::TopicConfig;
+use minimq_protocol::catalog::broker_keys::KeyOrigins;
 use minimq_protocol::header::PreviewExpiryResponse;
 
 use crate::connection::context::Context;
@@ -73,13 +74,18 @@ where
 ///
 /// Each broker then falls back to the value in its own configuration. If that value is shorter, it applies only to new
 /// messages, so nothing is deleted.
-pub async fn confirm_unset(cx: &Context, brokers: &[String], key: &str) -> Result<(), Failure> {
+pub async fn confirm_unset(
+    cx: &Context,
+    brokers: &[String],
+    key: &str,
+    fallbacks: fn(&KeyOrigins) -> &BTreeMap<String, String>,
+) -> Result<(), Failure> {
     if !would_show_or_ask(cx) {
         return Ok(());
     }
     let change_at = async |addr: &String| {
         let hours = |values: &BTreeMap<String, String>| values.get(key)?.parse::<i64>().ok();
-        let fallback_hours = hours(&cx.admin.key_origins(addr).await.ok()??.own_values)?;
+        let fallback_hours = hours(fallbacks(&cx.admin.key_origins(addr).await.ok()??))?;
         let current_hours = hours(&config(cx, addr).await.ok()?)?;
         Some((current_hours, fallback_hours))
     };

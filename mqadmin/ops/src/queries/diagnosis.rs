@@ -193,6 +193,7 @@ pub async fn diagnose_cluster(
     }
     found.extend(state.filter_servers.iter().flat_map(failing_filters));
     member_keys::examine(&nodes, &mut found);
+    member_keys::examine_releases(&nodes, &mut found);
     let responding = Vec::from_iter(nodes.iter().map(|node| &node.broker.address));
     replicas::check_accounts(cx, &responding, state.layout, &mut found).await;
     check_records_and_subscriptions(cx, &responding, &mut found).await;

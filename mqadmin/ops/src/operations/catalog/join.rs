@@ -45,7 +45,7 @@ pub(super) fn values_of<'e>(entries: impl IntoIterator<Item = &'e Entry>) -> Val
 }
 
 pub(super) fn unchecked_broker_warning(who: &str) -> String {
-    format!("{who} was not reached. It must run mini-MQ 0.1.4 or later when it returns")
+    format!("{who} was not reached. It must be a broker of mini-MQ when it returns")
 }
 
 impl Candidate {
@@ -62,7 +62,7 @@ impl Candidate {
             match cx.admin.catalog_standing(addr).await {
                 Err(error) if is_unsupported_request(&error) => {
                     return Err(Failure::Refused(format!(
-                        "{broker_name} at {addr} knows no catalog: upgrade all brokers to mini-MQ 0.1.4 or later first"
+                        "{broker_name} at {addr} knows no catalog: replace it by a broker of mini-MQ first"
                     )));
                 }
                 // A slave that does not answer causes only a warning.

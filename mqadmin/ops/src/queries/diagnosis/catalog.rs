@@ -25,7 +25,7 @@ pub(super) async fn examine(
     state: &ClusterState,
     findings: &mut Vec<Finding>,
 ) {
-    find_too_old_sets(cx, catalog, findings).await;
+    find_sets_of_rocketmq(cx, catalog, findings).await;
     if let Err(failure) = examine_at_leader(cx, catalog, state, findings).await {
         let (severity, kind, reason, remedy) = if failure.is_denied() {
             (
@@ -53,9 +53,9 @@ pub(super) async fn examine(
     }
 }
 
-/// Finds the sets that have not joined because their release does not support a catalog. Their brokers report
+/// Finds the sets that have not joined because they run RocketMQ. Their brokers report
 /// themselves as healthy.
-async fn find_too_old_sets(cx: &Context, catalog: &CatalogView, findings: &mut Vec<Finding>) {
+async fn find_sets_of_rocketmq(cx: &Context, catalog: &CatalogView, findings: &mut Vec<Finding>) {
     for (name, set) in &catalog.sets {
         if let Some(master) = set.master().filter(|_| set.state.is_none())
             && let Err(error) = cx.admin.catalog_standing(master).await
@@ -67,7 +67,7 @@ async fn find_too_old_sets(cx: &Context, catalog: &CatalogView, findings: &mut V
                 format!("the release of {name} cannot follow a catalog"),
                 "it serves with its own settings, so it may admit deleted users",
                 format!(
-                    "upgrade it to mini-MQ 0.1.4 or later, and run `mqadmin cluster join {name}`"
+                    "replace its brokers by those of mini-MQ, and run `mqadmin cluster join {name}`"
                 ),
             ));
         }

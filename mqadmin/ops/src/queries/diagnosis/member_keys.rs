@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minimq_protocol::catalog::broker_keys::CLUSTER_KEYS;
+use minimq_protocol::header::MINIMQ_VERSION;
+use minimq_protocol::replication::release;
 
 use super::{Finding, Severity, finding};
 use crate::output::text;
@@ -103,4 +105,28 @@ fn difference_finding(set: &str, key: &str, members: &BTreeMap<&str, &str>) -> F
         reason,
         remedy,
     )
+}
+
+/// Finds the brokers whose release is too old to run beside this one.
+pub(super) fn examine_releases(nodes: &[&Node], findings: &mut Vec<Finding>) {
+    for broker in nodes.iter().map(|node| &node.broker) {
+        if let Some(found) = broker
+            .stat(MINIMQ_VERSION)
+            .filter(|found| release::is_too_old(found))
+        {
+            findings.push(finding(
+                Severity::Error,
+                "release too old",
+                format!("{} runs mini-MQ {found}", broker.address.addr),
+                format!(
+                    "servers of this release run only beside {} or later",
+                    release::OLDEST_PEER
+                ),
+                format!(
+                    "upgrade all servers to {} first, or stop them all for the upgrade",
+                    release::OLDEST_PEER
+                ),
+            ));
+        }
+    }
 }

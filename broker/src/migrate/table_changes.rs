@@ -91,11 +91,6 @@ pub(crate) fn remove(table_file: &Path) -> Result<(), AtomicFileError> {
     journal_paths(table_file)?.into_iter().try_for_each(remove)
 }
 
-pub(crate) fn io_error(step: &'static str, path: &Path, source: io::Error) -> AtomicFileError {
-    let path = path.into();
-    AtomicFileError::Io { step, path, source }
-}
-
 /// The existing journal files of `table_file`, in order.
 fn journal_paths(table_file: &Path) -> Result<Vec<PathBuf>, AtomicFileError> {
     let folder = table_file.parent().unwrap_or(Path::new("."));
@@ -112,4 +107,9 @@ fn journal_paths(table_file: &Path) -> Result<Vec<PathBuf>, AtomicFileError> {
     };
     let numbered: BTreeMap<_, _> = entries.flatten().filter_map(number_and_path).collect();
     Ok(numbered.into_values().collect())
+}
+
+pub(crate) fn io_error(step: &'static str, path: &Path, source: io::Error) -> AtomicFileError {
+    let path = path.into();
+    AtomicFileError::Io { step, path, source }
 }

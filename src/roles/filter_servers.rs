@@ -12,10 +12,9 @@ mod role {
 
     use minimq_common::config::{Config, Sources};
     use minimq_filtersrv::FilterServer;
+    pub(crate) use minimq_filtersrv::Running;
 
     use crate::error::ClusterError;
-
-    pub(crate) use minimq_filtersrv::Running;
 
     /// Port 0 selects a free port. `settings` are configuration keys and values, which override the other arguments.
     pub(crate) fn start<'s>(

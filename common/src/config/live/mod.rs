@@ -1,26 +1,25 @@
 //! The configuration of a running server. Reads take no lock. Updates at run time are atomic, and are saved to the
 //! properties file.
-//!
-//! An *overlay* is a set of values from outside this server, for example from the catalog. It overrides the local
-//! values. A later update of a key removes that key from the overlay.
 
-use std::collections::{HashMap, HashSet};
+mod layers;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::Mutex;
 
+use self::layers::{Hidden, save_altered};
+use super::security::{SECRET_MASK, mask_if_secret};
 use super::sources::RawSetting;
 use super::{
     ConfigError, Invalid, Key, Origin, Problem, Reading, Section, Sources, UpdateError, Warning,
     adapted, find_key, paths, safety,
-    security::{SECRET_MASK, mask_if_secret},
 };
-use crate::atomic_file;
 use crate::clock::Clock;
 use crate::properties_file::{PropertiesFile, append_pair};
-use crate::similar;
+use crate::{atomic_file, similar};
 
 /// The configuration's values at one moment. Cheap to get. Do not keep it across an await.
 pub type Snapshot<T> = Guard<Arc<T>>;
@@ -41,41 +40,16 @@ pub struct Config<T: Section> {
 struct State {
     /// The known keys that were set explicitly, each with the origin of its effective value.
     explicit_keys: HashMap<&'static str, Origin>,
-    /// Keys that were changed at run time, but that the environment or the command line will set again at the next
-    /// start.
-    overridden_at_start: HashMap<&'static str, Origin>,
+    /// The keys that were changed at run time, each with the setting that counts again once the change is unset.
+    altered: BTreeMap<&'static str, Hidden>,
+    /// Where the altered keys are saved, so that they override all other sources after a restart too.
+    altered_path: Option<PathBuf>,
     /// The keys of the overlay, each with its local value, which is restored when the overlay is replaced.
     overlaid: HashMap<&'static str, String>,
     /// Unknown keys in the order in which they were read.
     unknown: Vec<(String, String)>,
     save_path: Option<PathBuf>,
     version: Version,
-}
-
-impl State {
-    /// Returns a copy of `values` with `overlay` in place of the current overlay. Also returns the new `overlaid` map.
-    fn replace_overlay<T: Section>(
-        &self,
-        values: &T,
-        overlay: &[(&str, &str)],
-    ) -> (T, HashMap<&'static str, String>) {
-        let mut values = values.clone();
-        for (key, local_value) in &self.overlaid {
-            let restored = values.set(key, local_value, Reading::Start);
-            debug_assert_eq!(restored, Ok(true), "{key} takes the value that it had");
-        }
-        let mut overlaid = HashMap::new();
-        // `show` visits each key with its value.
-        values.clone().show(&mut |key, local_value| {
-            if let Some((_, value)) = overlay.iter().find(|(name, _)| key.is(name))
-                && values.set(key.name, value, Reading::RunTime).is_ok()
-            {
-                overlaid.insert(key.name, local_value.unwrap_or_default());
-            }
-        });
-        values.derive(&|name| self.explicit_keys.contains_key(name) || overlaid.contains_key(name));
-        (values, overlaid)
-    }
 }
 
 /// The version of the configuration, as reported in the answer to `GET_BROKER_CONFIG`.
@@ -103,8 +77,8 @@ pub struct Change {
 pub struct Update {
     /// Changed values, including derived ones, in the order of declaration.
     pub changed: Vec<Change>,
-    /// Keys that this update changed, but that the environment or the command line set at startup. The next start will
-    /// undo their change, so the caller should log a warning.
+    /// Keys that this update changed, but that the environment or the command line set at startup. Unless the server
+    /// saves its altered keys, the next start will undo their change.
     pub overridden_at_start: Vec<(&'static str, Origin)>,
 }
 
@@ -181,7 +155,8 @@ impl<T: Section> Config<T> {
         };
         let state = State {
             explicit_keys: loader.explicit_keys,
-            overridden_at_start: HashMap::new(),
+            altered: BTreeMap::new(),
+            altered_path: None,
             overlaid: HashMap::new(),
             unknown: loader.unknown,
             save_path: sources.file().map(PathBuf::from),
@@ -211,7 +186,8 @@ impl<T: Section> Config<T> {
         });
         let state = State {
             explicit_keys,
-            overridden_at_start: HashMap::new(),
+            altered: BTreeMap::new(),
+            altered_path: None,
             overlaid: HashMap::new(),
             unknown: Vec::new(),
             save_path: None,
@@ -261,10 +237,10 @@ impl<T: Section> Config<T> {
             .unwrap_or(Origin::Default)
     }
 
-    /// Saves later changes to this file. By default they go to the configuration file (option `-c`), or are not saved
+    /// Saves later changes to this file, or to none. By default they go to the configuration file (option `-c`), or are not saved
     /// if there is none.
-    pub fn store_in(&self, path: PathBuf) {
-        self.state.lock().save_path = Some(path);
+    pub fn store_in(&self, path: impl Into<Option<PathBuf>>) {
+        self.state.lock().save_path = path.into();
     }
 
     /// Changes values at run time. `text` is in properties format, as in the body of `UPDATE_BROKER_CONFIG` and
@@ -326,6 +302,10 @@ impl<T: Section> Config<T> {
         (self.validate)(&mut new).map_err(|invalid| {
             UpdateError::Value(validation_problem(&new, invalid, Origin::RunTime))
         })?;
+        let altered = state.altered_with(&updated_keys, &*old, &new);
+        if let Some(path) = &state.altered_path {
+            save_altered(path, &new, &altered)?;
+        }
         if let Some(path) = &state.save_path {
             save_to_file(path, &new, &updated_keys)?;
         }
@@ -336,6 +316,7 @@ impl<T: Section> Config<T> {
             ..Update::default()
         };
         self.values.store(Arc::new(new));
+        state.altered = altered;
         state.version = Version {
             timestamp_ms: self.clock.now_ms(),
             counter: state.version.counter + 1,
@@ -344,7 +325,6 @@ impl<T: Section> Config<T> {
             state.overlaid.remove(key.name);
             let old_origin = state.explicit_keys.insert(key.name, Origin::RunTime);
             if let Some(origin @ (Origin::Environment(_) | Origin::CommandLine)) = old_origin {
-                state.overridden_at_start.insert(key.name, origin.clone());
                 update.overridden_at_start.push((key.name, origin));
             }
         }
@@ -426,97 +406,6 @@ impl<T: Section> Config<T> {
                 visit(key, value);
             }
         });
-    }
-}
-
-/// Extra methods of `Config` for a server with more sources than [`Sources`] covers, such as a broker's presets and the
-/// catalog.
-pub trait LayeredConfig<T>: Sized {
-    /// The first half of `Config::load`: reads the settings of `sources` without parsing their values. Later ones
-    /// override earlier ones.
-    ///
-    /// # Errors
-    /// The file cannot be read.
-    fn read_given(
-        sources: &Sources,
-        warnings: &mut Vec<Warning>,
-    ) -> Result<Vec<RawSetting>, ConfigError>;
-
-    /// The second half of [`Config::load`]: builds the configuration from settings in order of increasing precedence.
-    ///
-    /// # Errors
-    /// As `Config::load`.
-    fn load_given(
-        sources: &Sources,
-        ordered: Vec<RawSetting>,
-        warnings: Vec<Warning>,
-    ) -> Result<Self, ConfigError>;
-
-    /// Adds to the warnings from loading the configuration.
-    fn add_warning(&mut self, warning: Warning);
-
-    /// The source (environment or command line) that will override this key's run-time change at the next start, if
-    /// any.
-    fn overriding_origin(&self, key: &str) -> Option<Origin>;
-
-    /// Replaces the overlay. The new values must be valid.
-    fn set_overlay(&self, overlay: &[(&str, &str)]) -> Update;
-
-    /// Returns the values as they would be after [`Self::set_overlay`], but changes nothing.
-    fn with_overlay(&self, overlay: &[(&str, &str)]) -> T;
-
-    /// Whether the value of this key comes from the overlay.
-    fn is_overlaid(&self, key: &str) -> bool;
-}
-
-impl<T: Section> LayeredConfig<T> for Config<T> {
-    fn read_given(
-        sources: &Sources,
-        warnings: &mut Vec<Warning>,
-    ) -> Result<Vec<RawSetting>, ConfigError> {
-        sources.read_settings::<T>(warnings)
-    }
-
-    fn load_given(
-        sources: &Sources,
-        ordered: Vec<RawSetting>,
-        warnings: Vec<Warning>,
-    ) -> Result<Self, ConfigError> {
-        Self::resolve(sources, ordered, warnings, |_| Ok(()), Clock::system())
-    }
-
-    fn add_warning(&mut self, warning: Warning) {
-        self.warnings.push(warning);
-    }
-
-    fn overriding_origin(&self, key: &str) -> Option<Origin> {
-        self.state.lock().overridden_at_start.get(key).cloned()
-    }
-
-    fn set_overlay(&self, overlay: &[(&str, &str)]) -> Update {
-        let mut state = self.state.lock();
-        let old = self.values.load_full();
-        let (new, overlaid) = state.replace_overlay(&*old, overlay);
-        let changed = differences(&*old, &new);
-        self.values.store(Arc::new(new));
-        state.overlaid = overlaid;
-        state.version = Version {
-            timestamp_ms: self.clock.now_ms(),
-            counter: state.version.counter + 1,
-        };
-        Update {
-            changed,
-            ..Update::default()
-        }
-    }
-
-    fn with_overlay(&self, overlay: &[(&str, &str)]) -> T {
-        let state = self.state.lock();
-        state.replace_overlay(&*self.values.load_full(), overlay).0
-    }
-
-    fn is_overlaid(&self, key: &str) -> bool {
-        self.state.lock().overlaid.contains_key(key)
     }
 }
 
