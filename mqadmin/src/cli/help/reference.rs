@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use clap::{Arg, ArgAction, Args, Command};
 use minimq_ops::options::common_args::CommonArgs;
 
-use crate::cli::command_list::{families, verb_for, verbs};
+use crate::cli::command_list::{all, is_stock, verb_for, verbs};
 use crate::cli::nouns::NOUNS;
 use crate::syntax::command::{CommandSpec, is_command_specific, name_of, takes_value};
 
@@ -15,9 +15,16 @@ const REGENERATE: &str = "MQADMIN_REFERENCE=write cargo test --workspace --lib h
 
 const INTRODUCTION: &str = "# Commands
 
-Everyday tasks have the form `mqadmin NOUN VERB NAME`. The [flat commands](#flat-commands) after them include \
-those of RocketMQ's
-tool, with the same options. `mqadmin help COMMAND` prints the same facts in a terminal.
+Everyday tasks have the form `mqadmin NOUN VERB NAME`. `mqadmin help COMMAND` prints the same facts in a terminal.
+";
+
+const STOCK_INTRODUCTION: &str = "
+## RocketMQ's commands
+
+They have [the options of RocketMQ's tool](stock-commands.md), which `mqadmin help NAME` lists with an example.
+
+| command | job | our verb |
+|---|---|---|
 ";
 
 fn escape_markdown(text: &str) -> String {
@@ -97,9 +104,6 @@ fn command_section(name: &str, spec: &CommandSpec) -> String {
     if spec.confirmation.is_some() {
         text.push_str(" Asks first on a terminal.");
     }
-    if let Some(verb) = verb_for(name) {
-        _ = write!(text, " See also [{verb}](#{}).", verb.replace(' ', "-"));
-    }
     // Several examples are separated by a line break and two spaces. Give each its own code span.
     let examples = spec.example_as(name).replace("\n  ", "`, `");
     _ = writeln!(text, "\nExample: `{examples}`");
@@ -126,37 +130,27 @@ fn page() -> String {
     let common = CommonArgs::augment_args(Command::new("mqadmin"));
     let common = option_table(&Vec::from_iter(common.get_arguments()));
     _ = write!(page, "\n## Options of every command\n\n{common}");
-    let mut documented_as_verbs = Vec::new();
     for noun in NOUNS {
         _ = writeln!(page, "\n## {}", noun.name);
         for (verb, spec) in verbs(noun) {
             page.push_str(&command_section(&format!("{} {verb}", noun.name), spec));
-            documented_as_verbs.push(spec.name);
         }
     }
-    page.push_str(
-        "\n## Flat commands\n\n\
-         A name that links to a verb is another name for it, whose options `mqadmin help NAME` lists.\n\n\
-         | family | commands |\n\
-         |---|---|\n",
-    );
-    // A flat command that is documented as a verb links to that verb, and gets no section of its own.
-    let aliased_verb = |spec: &CommandSpec| {
-        verb_for(spec.name).filter(|_| documented_as_verbs.contains(&spec.name))
-    };
-    for (family, specs) in families() {
-        let links = specs.iter().map(|spec| {
-            link(
-                aliased_verb(spec).as_deref().unwrap_or(spec.name),
-                spec.name,
-            )
-        });
-        _ = writeln!(page, "| {family} | {} |", Vec::from_iter(links).join(", "));
+    let (stock, own): (Vec<_>, Vec<_>) = all().partition(|spec| is_stock(spec.name));
+    page.push_str("\n## Commands without a noun\n");
+    for spec in own {
+        page.push_str(&command_section(spec.name, spec));
     }
-    for spec in families().flat_map(|(_, specs)| specs) {
-        if aliased_verb(spec).is_none() {
-            page.push_str(&command_section(spec.name, spec));
-        }
+    page.push_str(STOCK_INTRODUCTION);
+    for spec in stock {
+        let verb = verb_for(spec.name).map(|verb| link(&verb, &verb));
+        let about = escape_markdown(spec.about);
+        _ = writeln!(
+            page,
+            "| `{}` | {about} | {} |",
+            spec.name,
+            verb.unwrap_or_default()
+        );
     }
     page
 }
