@@ -30,6 +30,10 @@ pub(crate) fn all_ready(ports: &[u16]) -> Result<bool, String> {
 }
 
 /// The certificate is not verified, since the request stays on this machine.
+#[allow(
+    deprecated,
+    reason = "rustls 0.23.48 deprecates ring for lacking post-quantum algorithms"
+)]
 fn readiness(scheme: &str, port: u16) -> Result<(bool, String), ureq::Error> {
     let tls = TlsConfig::builder()
         .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))

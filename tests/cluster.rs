@@ -389,7 +389,7 @@ fn the_commands_in_the_start_message_work_unchanged() {
         assert!(output.status.success(), "{command}: {output:?}");
         let said = String::from_utf8(output.stdout).unwrap();
         assert!(
-            !command.contains("consume") || said.contains("BODY: world"),
+            !command.contains("consume") || said.starts_with("world  ["),
             "{said}"
         );
     }

@@ -23,12 +23,12 @@ const SEND_DURATION: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A broker in a process of its own; killed when dropped.
-struct Broker {
+struct Member {
     process: Child,
     address: String,
 }
 
-impl Broker {
+impl Member {
     fn start(name_servers: &str, folder: &Path, id: usize) -> Result<Self, String> {
         let executable = std::env::current_exe().map_err(error_text)?;
         let settings = [
@@ -78,7 +78,7 @@ impl Broker {
     }
 }
 
-impl Drop for Broker {
+impl Drop for Member {
     fn drop(&mut self) {
         self.kill();
     }
@@ -102,7 +102,7 @@ pub(crate) async fn run() -> Result<bool, String> {
         .map_err(error_text)?;
     let addresses = servers.iter().map(|server| server.local_addr().to_string());
     let addresses = addresses.collect::<Vec<_>>().join(";");
-    let brokers = (0..3).map(|id| Broker::start(&addresses, folder.path(), id));
+    let brokers = (0..3).map(|id| Member::start(&addresses, folder.path(), id));
     let mut brokers = brokers.collect::<Result<Vec<_>, _>>()?;
     println!(
         "Three name servers and three brokers run. They elect a master, which takes some seconds."

@@ -532,7 +532,7 @@ async fn with_access_control_visitors_of_minimq_sign_in_and_have_their_own_right
     assert!(admin("createUser -b broker-a -u guest -p guest-secret"));
 
     let nobody = ask(address, "GET /", &[], "").await;
-    assert!(nobody.head.contains("WWW-Authenticate"), "{nobody:?}");
+    assert!(nobody.head.contains("Www-Authenticate"), "{nobody:?}");
     let messages = "/messages?topic=Orders";
     minimq_testkit::wait::until_async("the message", async || {
         let page = get("root:root-secret", messages).await;

@@ -109,7 +109,7 @@ async fn with_access_control_the_console_requires_and_uses_the_account() {
     let nobody = with.ask("GET /", &[], "").await;
     assert_eq!(nobody.status, 401, "{nobody:?}");
     assert!(
-        nobody.head.contains("WWW-Authenticate: Basic"),
+        nobody.head.contains("Www-Authenticate: Basic"),
         "{nobody:?}"
     );
     let basic = |keys: &str| format!("Basic {}", STANDARD.encode(keys));

@@ -99,7 +99,7 @@ fn a_stopped_group_moves_in_one_queue_only() {
         Vec::from_iter(queues.map(|one| one["consumerOffset"].as_i64().unwrap()))
     };
     WAIT.until("the last commits", || offsets() == [1, 0, 1, 0]);
-    let queue = "-g G -t T -b broker-a -i 0";
+    let queue = "G -t T -b broker-a -i 0";
     let done = lab.json(&format!("group skip {queue} --offset 1 --dead-letter"));
     assert_eq!((&done["to"], &done["online"]), (&json!(2), &json!(false)));
     assert_eq!(offsets(), [2, 0, 1, 0]);
@@ -110,7 +110,7 @@ fn a_stopped_group_moves_in_one_queue_only() {
             .unwrap()
             .contains("blocked its queue")
     );
-    let by_address = format!("-g G -t T -b {} -i 0", lab.broker(0));
+    let by_address = format!("G -t T -b {} -i 0", lab.broker(0));
     lab.ok(&format!("group move {by_address} --from 2 --to 3"));
     for (line, status, named) in [
         (

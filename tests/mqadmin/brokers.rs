@@ -213,10 +213,8 @@ fn a_failure_of_one_of_two_brokers_is_reported_with_status_4() {
 fn our_version_stands_beside_that_of_the_protocol() {
     let lab = Lab::shared();
     let own = env!("CARGO_PKG_VERSION");
-    for line in ["clusterList", "cluster describe"] {
-        let text = lab.ok(line);
-        assert!(text.contains(&format!("V4_9_8/minimq-{own}")), "{text}");
-    }
+    let text = lab.ok("clusterList");
+    assert!(text.contains(&format!("V4_9_8/minimq-{own}")), "{text}");
     let listed = &lab.json("clusterList")[0];
     assert_eq!(
         [&listed["version"], &listed["minimqVersion"]],

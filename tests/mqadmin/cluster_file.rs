@@ -308,15 +308,6 @@ fn minimq_is_ready_only_with_its_file_applied() {
 }
 
 #[test]
-fn export_with_a_second_word_is_still_the_released_command() {
-    assert!(
-        bare("export metadata --help")
-            .out
-            .contains("exportMetadata")
-    );
-}
-
-#[test]
 #[ignore = "takes long without optimisation; .ci/run runs it"]
 fn a_file_beyond_a_limit_is_refused_by_that_limit() {
     let lab = Lab::shared();

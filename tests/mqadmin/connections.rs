@@ -86,7 +86,7 @@ fn a_command_has_one_connection_to_each_server_and_fewer_requests_than_groups() 
     ] {
         *name_counts.lock().unwrap() = Counts::default();
         *broker_counts.lock().unwrap() = Counts::default();
-        let run = finish(tool().args([line, "-n", &name_server]));
+        let run = finish(tool().args(line.split(' ')).args(["-n", &name_server]));
         assert!(
             [0, exit::INCOMPLETE].contains(&run.status),
             "{line}: {run:?}"

@@ -80,7 +80,7 @@ fn versions_are_attached_switched_rolled_back_and_deleted_at_two_brokers() {
     assert_eq!(scene.gets(0, "G", 40), [1, 31]);
     let back = lab.ok("filter attach f@1 -g G -t T");
     assert!(
-        back.ends_with("parameters: by=20; on an error: drop\n"),
+        back.ends_with("parameters: by=20. If the filter fails, the message is dropped.\n"),
         "{back}"
     );
     scene

@@ -53,7 +53,7 @@ fn the_largest_topic_is_found_also_after_a_restart_and_a_purge() {
             "{text}"
         );
     }
-    let piped = lab.ok("topic list --sort size");
+    let piped = lab.ok("topicList --sort size");
     assert!(piped.find("Clicks") < piped.find("Pictures"), "{piped}");
 
     let purged = shown(&lab, "topic purge Pictures --yes");

@@ -46,8 +46,11 @@ fn dead_letters_at_two_sets_are_listed_shown_replayed_and_discarded() {
     assert_eq!(bodies(&json(&lab, "dlq show G")), ["bad1", "bad2", "bad3"]);
     assert_eq!(json(&lab, "dlq show G --max 2")["more"], true);
     let shown = lab.ok("dlq show G -k bad3");
-    assert_has(&shown, "Message Body:        bad3\n");
-    assert_has(&shown, "Sent to:             T\n");
+    assert!(shown.starts_with("bad3\n"), "{shown}");
+    assert!(
+        super::support::rows(&shown).contains(&vec!["Sent", "to:", "T"]),
+        "{shown}"
+    );
     assert_has(
         &lab.fails("dlq show G -k other", exit::NOT_FOUND),
         "`mqadmin dlq list G`",
@@ -82,10 +85,9 @@ fn messages_are_found_by_key_id_and_content() {
         assert_eq!(bodies(&found), [large], "{options}");
         assert_eq!(found["messages"][0]["broker"], "broker-b", "{options}");
     }
-    assert_has(
-        &lab.ok("topic search Searched -k k1"),
-        &format!("BODY: {small}\n2 found\n"),
-    );
+    let shown = lab.ok("topic search Searched -k k1");
+    assert_has(&shown, &format!("\n{small}\n"));
+    assert!(shown.ends_with("\n2 found\n"), "{shown}");
     for options in ["-k none", "-i none", "-k k1 --end -1h"] {
         assert!(bodies(&search(options)).is_empty(), "{options}");
     }
@@ -301,7 +303,7 @@ fn after_an_election_the_only_set_is_backed_up_and_an_old_id_is_found() {
 }
 
 #[test]
-fn a_terminal_shows_sizes_lags_and_states_while_pipes_get_names_and_settings() {
+fn a_terminal_and_a_pipe_show_sizes_lags_and_states() {
     let lab = Lab::start(&[], 1);
     lab.topic("T", 2);
     lab.topic("%RETRY%G", 1);
@@ -332,33 +334,24 @@ fn a_terminal_shows_sizes_lags_and_states_while_pipes_get_names_and_settings() {
         groups.len() == 1 && groups[0].starts_with("G paused 0 3 ") && groups[0].ends_with(" T"),
         "{groups:?}"
     );
-    for (line, state, first_in_pipe) in [
+    for (line, state) in [
         (
             "topic describe T",
             "Topic T is open, and has 3 messages in 2 queues. The largest lag is 3.",
-            "#Setting",
         ),
-        (
-            "group describe G",
-            "Group G is paused. Its lag is 3.",
-            "#Setting",
-        ),
-        (
-            "broker describe broker-a",
-            "Broker broker-a: master ",
-            "=====",
-        ),
-        ("group list --all", "Address", "#Addr"),
-        ("topic list --all", "%RETRY%G", "%RETRY%G\n"),
+        ("group describe G", "Group G is paused. Its lag is 3."),
+        ("broker describe broker-a", "Broker broker-a: master "),
+        ("group list --all", "Address"),
+        ("topic list --all", "%RETRY%G"),
     ] {
-        assert!(shown(line).starts_with(state), "{}", shown(line));
-        let piped = lab.ok(line.trim_end_matches(" --all"));
-        assert!(piped.starts_with(first_in_pipe), "{piped}");
+        for text in [shown(line), lab.ok(line)] {
+            assert!(text.starts_with(state), "{text}");
+        }
     }
 }
 
 #[test]
-fn a_seek_says_on_a_terminal_what_it_has_moved() {
+fn a_seek_says_what_it_has_moved() {
     let lab = Lab::start(&[], 1);
     lab.topic("T", 2);
     lab.ok("topic produce T a b c");
@@ -368,7 +361,7 @@ fn a_seek_says_on_a_terminal_what_it_has_moved() {
     assert_has(&first.err, "there was no group G, so it is created");
     assert_eq!(first.status, 0, "{first:?}");
     let piped = first.out;
-    assert!(piped.starts_with("#brokerName"), "{piped}");
+    assert!(piped.starts_with("Group G is moved to start"), "{piped}");
     let shown = |line| on_terminal(lab.name_server(), line, "", true).1;
     assert!(!shown("group seek G --to end -t T --dry-run").contains("is moved"));
     assert_has(

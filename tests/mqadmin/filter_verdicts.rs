@@ -65,7 +65,8 @@ fn the_state_of_a_message_says_what_the_filter_of_its_group_does_with_it() {
     );
     let found = lab.ok(&format!("topic search T --id {}", ids[0]));
     assert!(
-        found.contains("group G: NOT_ONLINE; the group's filter f@1 drops the message"),
+        found.contains("group G (offline): skipped")
+            && found.contains("filter f@1 drops the message"),
         "{found}"
     );
     let found = lab.ok(&format!("topic search T --id {} --json", ids[0]));

@@ -203,7 +203,7 @@ fn a_module_is_uploaded_to_the_filter_servers_and_listed() {
     assert!(err.contains("127.0.0.1:1"), "{err}");
     // A broker is not a filter server.
     let err = lab.fails(&format!("filter list -a {}", lab.broker(0)), exit::REFUSED);
-    assert!(err.contains("CODE: 3"), "{err}");
+    assert!(err.contains("not supported"), "{err}");
     lab.fails(
         &format!("filterPush {module} -t NoSuchTopic -g G"),
         exit::NOT_FOUND,

@@ -161,7 +161,7 @@ fn members_and_progress_are_shown() {
     let version = env!("CARGO_PKG_VERSION");
     assert_eq!(one["version"], version);
     let status = lab.run(&["cluster", "describe", "-c", "1000"]).out;
-    let member = |row: &Vec<&str>| row.starts_with(&["ProgressCG", "1", "RUST", version]);
+    let member = |row: &Vec<&str>| row.starts_with(&["ProgressCG", "1", "rust", version]);
     assert!(rows(&status).iter().any(member), "{status}");
     for line in [
         "consumerConnection -g ProgressCG",

@@ -95,7 +95,7 @@ fn a_key_is_found_in_all_topics_and_while_its_message_waits() {
     }
     let piped = lab.line("topic search A -k Aa");
     assert!(
-        piped.out.ends_with("BODY: first\n1 found\n") && piped.err.contains("a timed message"),
+        piped.out.ends_with("\n2 found\n") && piped.out.contains("a timed message"),
         "{piped:?}"
     );
 

@@ -66,7 +66,7 @@ fn a_search_an_export_and_a_tail_select_the_same_messages() {
             format!("topic tail FindSame --last 30 --max {count}"),
         ] {
             let out = lab.ok(&format!("{command} {selection}"));
-            let mut shown = Vec::from_iter(out.lines().filter_map(|line| line.rsplit(' ').next()));
+            let mut shown = Vec::from_iter(out.lines().filter_map(|line| line.split(' ').next()));
             shown.sort_unstable();
             assert_eq!(shown, expected, "{command} {selection}");
         }

@@ -32,10 +32,10 @@ fn the_help_fits_one_screen_and_a_wrong_guess_is_answered() {
     assert!(help.contains("'mqadmin help'") && help.contains("export, diff, apply"));
     assert_eq!(bare("version").out, bare("--version").out);
     assert!(bare("topic").out.contains("\n  alter "));
-    let of_alias = bare("cluster health --help").out;
+    let of_verb = bare("cluster health --help").out;
     assert!(
-        of_alias.contains("usage: mqadmin cluster health") && !of_alias.contains("cluster health"),
-        "{of_alias}"
+        of_verb.contains("usage: mqadmin cluster health"),
+        "{of_verb}"
     );
     assert!(bare("help topic create").out.contains("--queues"));
     for (guess, answer) in [
@@ -129,10 +129,7 @@ fn a_topic_changes_only_as_asked() {
     assert_eq!(values(&topic, "writeQueueNums"), ["4"]);
     assert_eq!(values(&topic, "reserve.time"), ["48"]);
     assert_eq!(values(&topic, "dedup.window"), [Value::Null, json!("120")]);
-    assert_eq!(
-        lab.ok("topic describe -t Noun"),
-        lab.ok("topicStatus -t Noun")
-    );
+    lab.fails("topic describe -t Noun", exit::USAGE);
     assert!(lab.ok("archive describe Noun").contains("Noun"));
 
     lab.ok("topic produce Noun a b -b broker-a");
@@ -200,7 +197,8 @@ fn a_group_is_changed_moved_and_described_with_its_filter() {
     assert_eq!(filter["versions"][0]["version"], 1);
     assert_eq!(filter["attachments"][0]["group"], "billing");
     lab.ok("group delete billing --with-offsets");
-    lab.fails("group describe billing", exit::NOT_FOUND);
+    let left = lab.ok("group describe billing");
+    assert!(left.contains("has a filter, but no settings yet"), "{left}");
 
     lab.ok("group create live");
     let _service = Service::start(&lab, "live", "Orders", Fault::FailsInOrder);

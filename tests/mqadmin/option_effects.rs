@@ -28,11 +28,8 @@ fn an_option_without_effect_is_refused() {
         ("consumerStatus -g G -i one -b broker-a", "--brokerAddr"),
         ("exportMetadata -c C -t -g", "--subscriptionGroup"),
         ("exportMetadata -c C -g -s", "--specialTopic"),
-        (
-            "filter test f -f x --beginTimestamp -2h",
-            "--beginTimestamp",
-        ),
-        ("filter test f -f x --endTimestamp -2h", "--endTimestamp"),
+        ("filter test f -f x --begin -2h", "--begin"),
+        ("filter test f -f x --end -2h", "--end"),
         ("printMsg -t T -d false -c hex", "--charsetName"),
         ("printMsgByQueue -t T -a b -i 0 -d true", "--printBody"),
         ("queryMsgById -i x -s true -g G -d one", "--sendMessage"),

@@ -23,28 +23,24 @@ fn status_shows_name_servers_brokers_filter_servers_and_groups_on_one_screen() {
         all.then_some(run.out)
     });
     for part in [
-        "#Name Server",
-        "#Role",
-        "#Health",
-        "#Version",
-        "#In/s",
-        "#Disk",
-        "#Filter Server",
-        "#Group",
-        "#Behind",
+        "Name Server",
+        "Role",
+        "Health",
+        "Version",
+        "In/s",
+        "Disk",
+        "Filter Server",
+        "Group",
+        "Lag",
     ] {
         assert!(text.contains(part), "{part}: {text}");
     }
     let row = rows(&text)
         .into_iter()
-        .find(|row| row.get(1) == Some(&"broker-a"))
+        .find(|row| row.first() == Some(&"broker-a"))
         .unwrap();
-    assert_eq!(
-        row[..4],
-        ["DefaultCluster", "broker-a", "master", lab.broker(0)],
-        "{text}"
-    );
-    let version = concat!("V4_9_8/minimq-", env!("CARGO_PKG_VERSION"));
+    assert_eq!(row[..3], ["broker-a", lab.broker(0), "master"], "{text}");
+    let version = env!("CARGO_PKG_VERSION");
     assert!(row.contains(&version), "{text}");
     let json = lab.json("cluster describe");
     assert_eq!(
@@ -100,7 +96,7 @@ fn the_lag_in_the_heading_of_top_includes_the_groups_that_are_not_shown() {
         commit(&lab, group, "T", 0);
     }
     let text = lab.ok("top --once --count 1");
-    assert!(text.contains("  behind 2\n"), "{text}");
+    assert!(text.contains("  lag 2\n"), "{text}");
     assert!(
         text.contains("Shown") && !text.contains("Unshown"),
         "{text}"
@@ -163,7 +159,8 @@ fn problems_of_a_cluster_are_reported_with_reason_and_remedy() {
         found.is_empty().then_some(())
     });
     assert!(sound.is_some(), "in a sound cluster: {found:?}");
-    assert!(lab.ok("cluster health").contains("nothing found"));
+    let verdict = lab.ok("cluster health");
+    assert!(verdict.contains("All is well"), "{verdict}");
 
     // A group with a lag, but without members.
     lab.send("Sick", "hello", "-b broker-a -i 0");
@@ -285,11 +282,14 @@ fn settings_of_a_file_and_of_a_running_cluster_are_checked() {
 fn keys_groups_and_accounts_are_listed() {
     let lab = Lab::shared();
     lab.ok("updateKvConfig -s LISTED_NS -k k1 -v v1");
-    assert_eq!(rows(&lab.ok("kvList -s LISTED_NS")), [["k1", "v1"]]);
+    assert_eq!(
+        rows(&lab.ok("kvList -s LISTED_NS")),
+        [["Key", "Value"], ["k1", "v1"]]
+    );
     assert_eq!(lab.json("kvList -s LISTED_NS"), json!({ "k1": "v1" }));
     assert_eq!(lab.json("kvList -s NO_SUCH_NS"), json!({}));
     lab.ok("updateSubGroup -b broker-a -g ListedCG -r 7");
-    let text = lab.ok("group list -b broker-a");
+    let text = lab.ok("group list --all -b broker-a");
     let row = rows(&text)
         .into_iter()
         .find(|row| row[1] == "ListedCG")
@@ -306,7 +306,7 @@ fn keys_groups_and_accounts_are_listed() {
     for command in ["damagedRecords", "heldPulls", "queueLocks"] {
         assert!(
             lab.ok(&format!("{command} -b broker-a"))
-                .starts_with("#Addr")
+                .starts_with("Addr")
         );
         assert!(lab.json(command).is_array());
     }

@@ -65,7 +65,7 @@ fn every_command_shows_a_slave_that_keeps_up() {
     assert_eq!(settings[lab.broker(0)]["brokerRole"], "SYNC_MASTER");
 
     let text = lab.ok("cluster describe");
-    assert!(text.contains("#Not Copied"), "{text}");
+    assert!(text.contains(" 0 B "), "{text}");
     let status = lab.json("cluster describe");
     assert_eq!(status["brokers"][0]["copyMissingBytes"], Value::Null);
     assert_eq!(status["brokers"][1]["copyMissingBytes"], 0, "{status}");

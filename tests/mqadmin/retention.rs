@@ -128,11 +128,11 @@ fn a_purge_reaches_the_brokers_that_have_the_topic() {
     lab.ok("topic purge T --dry-run");
     lab.ok("topic purge T --before -1h");
     for (wrong, status) in [
-        ("-t T --before 7d", exit::USAGE),
-        ("-t T --before -1", exit::USAGE),
-        ("-t Unknown", exit::NOT_FOUND),
-        ("-t T -c Unknown", exit::NOT_FOUND),
-        ("-t TBW102", exit::REFUSED),
+        ("T --before 7d", exit::USAGE),
+        ("T --before -1", exit::USAGE),
+        ("Unknown", exit::NOT_FOUND),
+        ("T -c Unknown", exit::NOT_FOUND),
+        ("TBW102", exit::REFUSED),
     ] {
         lab.fails(&format!("topic purge {wrong}"), status);
     }

@@ -518,7 +518,7 @@ fn groups(lab: &Lab, book: &mut Book, first: &str) {
 
 /// Neither the rewind nor the skip succeeds twice in a row, so they alternate: first with text output, then with JSON.
 fn remedies(lab: &Lab, book: &mut Book) {
-    let queue = "-g SnapCG -t SnapR -b broker-a -i 0";
+    let queue = "SnapCG -t SnapR -b broker-a -i 0";
     let rewind = format!("group move {queue} --from 1 --to 0");
     let skip = format!("group skip {queue} --offset 0 --dead-letter");
     let json = |book: &mut Book, line: &str| book.json(&Vec::from_iter(line.split(' ')));

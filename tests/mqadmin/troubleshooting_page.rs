@@ -60,7 +60,7 @@ fn the_commands_of_the_page_have_the_effect_that_it_describes() {
 
     let finding = blocks(&page, "text").concat().replace("7F000001…", &id);
     let finding = finding.replace("10.0.0.7@4711", service.client.client_id());
-    wait_for_output(&lab, diagnose, &["Diff Total", &finding]);
+    wait_for_output(&lab, diagnose, &["Its lag is", &finding]);
     let skipped = run(&lab, skip).unwrap();
     assert!(skipped.contains("bad-price"), "{skipped}");
     service.gets("order-18", 1);

@@ -216,7 +216,7 @@ fn tags_and_last_select_the_same_messages_in_every_verb_and_bodies_come_first() 
     lab.stored("Lasting", 4);
     for (verb, expected) in [
         ("consume", ["two", "three"]),
-        ("topic tail --max 2", ["two", "three"]),
+        ("tail --max 2", ["two", "three"]),
         ("search", ["three", "two"]),
     ] {
         let (_, shown) = typed(&lab, &format!("topic {verb} Lasting --tags Paid --last 2"));
@@ -256,13 +256,13 @@ fn times_and_sizes_take_units() {
     let changed = lab.ok("topic alter Units --retention 2d --set dedup.window=2m --timeout 1m");
     assert_has(
         &changed,
-        "dedup.window: (not set) -> 120\n  reserve.time: (not set) -> 48\n",
+        "dedup.window: (not set) -> 120s\n  reserve.time: (not set) -> 2d\n",
     );
     lab.ok("updateTopic -t Units -c DefaultCluster --patch -a +dedup.window=3m,+send.bytes=1MiB");
     let changed = lab.ok("topic alter Units --set log.bytes=1GB --unset dedup.window");
     assert_has(
         &changed,
-        "dedup.window: 180 -> (not set)\n  log.bytes: (not set) -> 1073741824\n",
+        "dedup.window: 180s -> (not set)\n  log.bytes: (not set) -> 1073741824\n",
     );
     lab.ok(&format!("topic produce Units later --delay 10m -k {LONG}"));
     // The key does not fit its column, and follows in full.
@@ -377,7 +377,7 @@ fn errors_are_plain_sentences_on_a_terminal() {
     }
     assert_has(
         &open.fails("topic consume Nope", exit::NOT_FOUND),
-        "(CODE: 17)",
+        "There is no topic Nope.",
     );
 }
 

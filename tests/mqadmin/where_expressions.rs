@@ -111,7 +111,7 @@ fn a_group_gets_the_matches_and_unreadable_bodies_follow_its_policy() {
     assert!(gets(&lab, "fail", 2).contains(&3));
     assert!(
         lab.ok("filter attach -g drop -t T --where $.other")
-            .contains("on an error: drop")
+            .contains("the message is dropped")
     );
     assert_eq!(lab.json("filter versions"), json!([]));
 }
@@ -395,13 +395,13 @@ fn an_attachment_is_listed_before_its_group_consumes() {
 }
 
 #[test]
-fn a_group_that_has_only_a_filter_is_described_on_a_terminal() {
+fn a_group_that_has_only_a_filter_is_described() {
     let lab = lab_with(&orders());
     lab.ok(&format!("filter attach -g new -t T --where {LARGE}"));
     let (status, text) =
         super::terminal::on_terminal(lab.name_server(), "group describe new", "", true);
     assert!(status == 0 && text.contains(LARGE), "{text}");
-    lab.fails("group describe new", exit::NOT_FOUND);
+    assert!(lab.ok("group describe new").contains(LARGE));
     let unknown = lab.line("group describe other");
     assert!(unknown.err.contains("no group other"), "{}", unknown.err);
 }

@@ -114,19 +114,17 @@ impl Service for Idle {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_about_a_catalog_is_written_while_a_member_is_old_or_away() {
+async fn nothing_about_a_catalog_is_written_while_a_member_is_away() {
     let (list, addrs) = peers(&[0, 1, 2]);
-    let old = Idle::start(&list, &addrs[2], json!({}));
+    let idle = Idle::start(&list, &addrs[2], json!({ "keeps_catalogs": true }));
     let servers = start_all(&list, &addrs[..2]);
     let client = client(&addrs[1..2]);
-    let refusal = init(&client, 1).await.unwrap_err();
-    assert!(
-        refusal
-            .remark
-            .contains("n2 cannot keep a catalog; upgrade it"),
-        "{refusal}"
-    );
-    old.shutdown(PATIENCE).await;
+    WAIT.until("the admission", || {
+        (0..)
+            .zip(&servers)
+            .all(|(id, server)| log_has(server.folder.path(), id, "idle"))
+    });
+    idle.shutdown(PATIENCE).await;
     let refusal = init(&client, 1).await.unwrap_err();
     assert!(refusal.remark.contains("n2 does not answer"), "{refusal}");
     assert_eq!(
@@ -166,7 +164,7 @@ async fn an_old_name_server_is_not_admitted_and_a_slow_one_holds_up_no_election(
     let is_admitted = || log_has(servers[0].folder.path(), 0, "idle");
     servers[0]
         .program
-        .wait_for_output("n1 cannot keep a catalog");
+        .wait_for_output("n1 runs mini-MQ 0.1.4 or earlier");
     assert!(!is_admitted());
 
     old.shutdown(PATIENCE).await;

@@ -227,6 +227,6 @@ fn a_laptop_s_advice_about_users_names_the_node() {
         "user grant alice Pub Topic:T",
         "quota set user alice send.rate=10",
     ] {
-        assert_says(&machines.run_bare(line).err, &["`minimq node`"]);
+        assert_says(&machines.run_bare(line).err, &["`minimq node --key`"]);
     }
 }

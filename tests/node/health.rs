@@ -131,12 +131,16 @@ fn a_node_is_addressed_by_its_name_and_tells_its_own_time_before_an_unset() {
         &machines.ok(&format!("broker describe {name}")),
         &[&machines.broker(0)],
     );
-    machines.ok("cluster alter --set fileReservedTime=168");
+    let masked = machines.run("cluster alter --set fileReservedTime=168");
+    assert_eq!(masked.status, 4, "{masked:?}");
+    assert_says(&masked.err, &["keeps its own fileReservedTime"]);
+    assert_eq!(machines.broker_key(0, "fileReservedTime"), "1");
+    machines.ok(&format!("broker alter {name} --unset fileReservedTime"));
     let preview = machines.run("cluster alter --unset fileReservedTime --dry-run");
     assert_says(
         &preview.err,
         &[
-            "its own fileReservedTime is 1 hour, instead of 7 days",
+            "its own fileReservedTime is 3 days, instead of 7 days",
             "0 messages",
         ],
     );

@@ -114,7 +114,7 @@ mod tests {
             answer
         };
         let answer = ask("/readyz");
-        assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
+        assert!(answer.starts_with("HTTP/1.0 503"), "{answer}");
         assert!(answer.ends_with("the broker is starting\n"), "{answer}");
         status.set_progress(RecoveryProgress {
             scanned: 40,

@@ -22,11 +22,14 @@ const REST_OF_HEADER_LEN: usize = 24;
 
 /// A frame with its checksums.
 fn frame(kind: u32, offset: i64, payload: &[u8]) -> Vec<u8> {
+    frame_with(kind, [offset, 0, 0], payload)
+}
+
+fn frame_with(kind: u32, fields: [i64; 3], payload: &[u8]) -> Vec<u8> {
     let mut frame = Vec::new();
     frame.extend((payload.len() as u32).to_be_bytes());
     frame.extend(kind.to_be_bytes());
-    frame.extend(offset.to_be_bytes());
-    frame.extend([0_i64.to_be_bytes(); 2].concat());
+    frame.extend(fields.map(i64::to_be_bytes).concat());
     frame.extend(crc32fast::hash(payload).to_be_bytes());
     frame.extend(crc32fast::hash(&frame).to_be_bytes());
     frame.extend(payload);
@@ -52,7 +55,9 @@ impl Slave {
         join.extend(0_i64.to_be_bytes());
         join.extend(b"\0\x02b0\0\0");
         join.extend([0; 32]);
-        stream.write_all(&frame(JOIN, 0, &join)).await.unwrap();
+        let log_file_size = master.broker.store.log().file_size();
+        let join = frame_with(JOIN, [0, 0, log_file_size], &join);
+        stream.write_all(&join).await.unwrap();
         let mut slave = Self { stream, end: 0 };
         assert_eq!(slave.frame().await.0, MASTER_LOG, "epochs");
         let want = frame(START_AT, 0, b"");

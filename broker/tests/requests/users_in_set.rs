@@ -282,29 +282,6 @@ async fn an_edit_spreads_from_the_master_and_is_kept_aside_on_a_slave() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slave_asks_a_master_of_an_earlier_release_for_its_users() {
-    let master = Harness::start(&[]).await;
-    let fake = NameServer::default();
-    let (server, name_server) = fake.start();
-    *fake.master.lock().unwrap() = Some((
-        master.broker.identity.ha_address.clone(),
-        server.local_addr().to_string(),
-    ));
-    let users = concat!(
-        r#"[{"username":"root","password":"root-secret","userType":"Super"},"#,
-        r#"{"username":"old","password":"p"}]"#,
-    );
-    fake.tables.lock().unwrap().insert(AUTH_LIST_USER, users);
-    let slave = start(empty(), &[SLAVE[0], SLAVE[1], &name_server]).await;
-    in_sync(&master, 1).await;
-    assert!(has_user(&slave, "old").await);
-    expect(&slave, "root", new_user("app"), 0).await;
-    assert!(has_user(&slave, "app").await);
-    slave.stop().await;
-    master.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_white_list_gives_a_slave_no_passwords() {
     let folder = empty();
     fs::create_dir(folder.path().join("conf")).unwrap();

@@ -178,7 +178,7 @@ macro_rules! status_and_stop {
         /// consumer.
         ///
         /// ```no_run
-        #[doc = concat!("# async fn example(consumer: minimq_client::", $kind, ") -> crate::Result<()> {")]
+        #[doc = concat!("# async fn example(consumer: minimq_client::", $kind, ") -> minimq_client::Result<()> {")]
         /// consumer.run_until(tokio::signal::ctrl_c()).await?;
         /// # Ok(()) }
         /// ```

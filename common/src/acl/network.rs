@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Network {
     Address(IpAddr),
     /// A CIDR block.
@@ -42,6 +42,20 @@ impl Network {
 impl From<IpAddr> for Network {
     fn from(address: IpAddr) -> Self {
         Self::Address(address.to_canonical())
+    }
+}
+
+/// The stored digest of users covers this text.
+impl fmt::Debug for Network {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (address, prefix_len) = match self {
+            Self::Address(address) => (*address, None),
+            Self::Block(block) => (block.addr(), Some(block.prefix_len())),
+        };
+        out.debug_struct("Network")
+            .field("address", &address)
+            .field("prefix_len", &prefix_len)
+            .finish()
     }
 }
 

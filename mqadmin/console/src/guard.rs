@@ -126,6 +126,7 @@ mod tests {
 
     fn check_headers(guard: &Guard, headers: &[(&str, &str)]) -> Result<(), Refusal> {
         let mut request = Request::default();
+        *request.method_mut() = ::http::Method::POST;
         for (name, value) in headers {
             request.headers_mut().append(
                 name.parse::<::http::HeaderName>().unwrap(),

@@ -64,9 +64,9 @@ mod engine {
     };
     use minimq_protocol::message::MessageView;
 
-    use super::{LogLine, Summary};
     use crate::compile_notice::CompileProgress;
     use crate::failure::Failure;
+    use crate::filter_module::{LogLine, Summary};
 
     pub struct LocalFilter {
         filter: Arc<Filter>,
@@ -155,8 +155,8 @@ mod engine {
 
     use minimq_protocol::message::MessageView;
 
-    use super::{LogLine, Summary};
     use crate::failure::Failure;
+    use crate::filter_module::{LogLine, Summary};
 
     /// Cannot be created without the feature `filters`.
     pub struct LocalFilter(Infallible);

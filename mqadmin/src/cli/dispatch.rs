@@ -122,10 +122,12 @@ mod tests {
             assert_eq!(verbs(noun).count(), noun.verbs.len(), "{}", noun.name);
             for (_, spec) in verbs(noun).filter(|(_, spec)| spec.name.contains(' ')) {
                 spec.to_clap().debug_assert();
-                let line = words(spec.example);
-                let call = resolve(&line).unwrap();
-                assert_eq!(call.spec.name, spec.name);
-                call.check_syntax().unwrap();
+                for example in spec.example.split("\n  mqadmin ") {
+                    let line = words(example);
+                    let call = resolve(&line).unwrap();
+                    assert_eq!(call.spec.name, spec.name);
+                    call.check_syntax().unwrap();
+                }
             }
         }
     }
@@ -162,7 +164,7 @@ mod tests {
             ("dead-letters redrive G --all", "dlq replay"),
             ("topic find T -k 1", "topic search"),
             ("broker failover a", "broker elect"),
-            ("quota status", "quota list"),
+            ("quota ls", "quota list"),
         ] {
             assert_eq!(resolve(&words(typed)).unwrap().spec.name, meant, "{typed}");
         }

@@ -20,7 +20,7 @@ use crate::views::lag_columns::lag_details;
 
 pub(crate) const LIST: CommandSpec = CommandSpec {
     name: "group list",
-    about: "List the consumer groups; on a terminal with their members and lag",
+    about: "List the consumer groups with their members and lag",
     example: "group list -c DefaultCluster",
     confirmation: None,
     run: &Run::of(list_groups),
@@ -30,7 +30,7 @@ pub(crate) const LIST: CommandSpec = CommandSpec {
 struct GroupListArgs {
     #[command(flatten)]
     masters: MastersArgs,
-    /// Lists the settings of all groups, including system groups (the default in a pipe)
+    /// Lists the settings of all groups, including system groups
     #[arg(long)]
     all: bool,
     /// Lists only the groups without members that have not consumed for this long, such as 7d

@@ -372,7 +372,7 @@ mod tests {
     #[test]
     fn lines_that_are_no_message_say_why() {
         for (line, why) in [
-            ("nonsense", "no JSON: expected ident at byte 2"),
+            ("nonsense", "no JSON at byte 2"),
             ("{", "one object on one line"),
             ("[1]", "not a JSON object"),
             (

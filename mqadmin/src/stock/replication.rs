@@ -161,7 +161,7 @@ async fn ha_status(cx: &Context, args: &HaStatusArgs) -> Outcome {
             }
             Err(error) if is_unsupported_request(&error) => failures.push(format!(
                 "{addr} does not report its replication state: it is not a broker, or it runs RocketMQ 4.x; `mqadmin \
-                 status` compares the logs of such brokers"
+                 cluster describe` compares the logs of such brokers"
             )),
             Err(error) => failures.push(cx.reach.describe(addr, &error.into())),
         }

@@ -73,7 +73,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "topicList",
-        about: "List the topics; on a terminal with their size and lag",
+        about: "List the topics; `topic list` adds their size and lag",
         example: "topicList --sort lag",
         confirmation: None,
         run: &Run::of(list),
@@ -152,10 +152,10 @@ struct TopicListArgs {
     /// Also shows clusters and consumer groups
     #[arg(short, long = "clusterModel")]
     cluster_model: bool,
-    /// Lists all names, also of system, retry and dead-letter topics (the default in a pipe)
+    /// Lists all names, also of system, retry and dead-letter topics (the default of topicList)
     #[arg(long)]
     all: bool,
-    /// Adds statistics, and sorts by name, size (bytes on a terminal, otherwise messages), rate or lag
+    /// Adds statistics, and sorts by name, size (topicList: messages), rate or lag
     #[arg(long)]
     sort: Option<Order>,
 }
@@ -442,8 +442,8 @@ async fn clusters(cx: &Context, args: &TopicClusterListArgs) -> Outcome {
         .fold(report, |report, cluster| report.line(cluster)))
 }
 
-/// Lists topics in one of three forms: with stats (`--sort`, and the default on a terminal), as bare names (`--all`,
-/// and the default in a pipe), or with their clusters and groups (`-c`).
+/// Lists topics in one of three forms: with stats (`--sort`, and the default of `topic list`), as bare names (`--all`,
+/// and the default of `topicList`), or with their clusters and groups (`-c`).
 async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
     let mut topics = cx.admin.topics().await?;
     // Every master registers some topics, so an empty list may only mean that none has registered yet.

@@ -267,5 +267,5 @@ fn a_group_without_a_retry_topic_shows_its_offsets() {
     cluster.stores("a", "Logs", 0, &[]);
     cluster.commit_billing("a", "Logs", 0, 0);
     let described = cluster.ok("group describe billing");
-    assert!(described.contains("Diff Total: 1"), "{described}");
+    assert!(described.contains("Its lag is 1."), "{described}");
 }

@@ -77,7 +77,13 @@ fn a_server_that_knows_no_gateways_gets_no_frame() {
         master.accept(REQUEST_CODE_NOT_SUPPORTED).read(),
         Err(ErrorKind::UnexpectedEof)
     );
-    assert!(client.read().unwrap().remark().contains("0.1.6"));
+    assert!(
+        client
+            .read()
+            .unwrap()
+            .remark()
+            .contains("takes no clients of this gateway")
+    );
 }
 
 #[test]

@@ -44,8 +44,8 @@ fn files_that_are_wrong_are_refused_by_path_account_and_field_without_the_secret
             "globalWhiteRemoteAddresses: [abc]".to_owned(),
             "globalWhiteRemoteAddresses: `abc` is not an address",
         ),
-        ("accounts: 5".to_owned(), "expected a sequence"),
-        (account("  topicPerms: {a: b}"), "expected a sequence"),
+        ("accounts: 5".to_owned(), "expected sequence"),
+        (account("  topicPerms: {a: b}"), "expected sequence"),
         ("accounts: [".to_owned(), "line 2"),
         ("\t: x".to_owned(), "cannot start any token"),
         ("accounts:\n \t- a: x".to_owned(), "not with tabs"),
@@ -413,7 +413,7 @@ fn accounts_are_changed_in_the_file_and_at_once() {
     // The file has all changes and keeps unknown fields. The backup has the previous content.
     let text = fs::read_to_string(acl.file()).unwrap();
     assert!(
-        text.contains("extra: kept") && text.contains("secretKey: '12345678'"),
+        text.contains("extra: kept") && text.contains(r#"secretKey: "12345678""#),
         "{text}"
     );
     let before = fs::read_to_string(acl.folder.path().join("plain_acl.yml.bak")).unwrap();

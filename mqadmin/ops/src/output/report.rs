@@ -11,6 +11,9 @@ use super::{table, terminal};
 use crate::failure::Failure;
 use crate::wording;
 
+/// The width of a terminal that does not report one.
+const DEFAULT_WIDTH: usize = 100;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OutputFormat {
     #[default]
@@ -237,7 +240,8 @@ impl Report {
                         table::reword(&mut headings, &mut rows);
                         optional.extend(wording::OPTIONAL_COLUMNS);
                         table::reword(&mut optional, &mut []);
-                        width = terminal::width();
+                        let is_terminal = std::io::stdout().is_terminal();
+                        width = terminal::width().or(is_terminal.then_some(DEFAULT_WIDTH));
                     }
                     let width = width.unwrap_or(usize::MAX);
                     table::append(&mut out, headings, rows, &optional, width, coloured);

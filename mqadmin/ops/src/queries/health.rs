@@ -80,7 +80,7 @@ impl Health {
                 (!reasons.is_empty()).then(|| reasons.join("; "))
             }
             Self::Unreachable(why) => Some(why.clone()),
-            Self::NeedsAccount => Some(NEEDS_ACCOUNT.to_owned()),
+            Self::NeedsAccount => Some(format!("{NEEDS_ACCOUNT} (--access-key, --secret-key)")),
         }
     }
 
