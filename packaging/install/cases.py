@@ -307,7 +307,7 @@ class Cases:
         until("all filter servers register", lambda: all(f"{pod.host.ip}:10920" in self.admin(namesrv, "filter list") for pod in brokers))
         for address in (namesrv, proxy):
             refusal = run("sh", self.home / "bin/mqadmin", "topic", "produce", "Orders", "anonymous", "-n", address, status=3)
-            assert "No accessKey" in refusal, refusal
+            assert "needs a user and a password" in refusal, refusal
         if self.stock:
             master = next(pod for pod in brokers if re.search(rf"#MasterAddr\s+{pod.host.ip}:", sync_state()))
             master.kill()
