@@ -330,3 +330,13 @@ fn a_file_beyond_a_limit_is_refused_by_that_limit() {
         );
     }
 }
+
+#[test]
+fn a_value_of_the_wrong_type_is_named_by_its_key() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("c.yaml");
+    std::fs::write(&file, "topics:\n  A: {}\n  B:\n    queues: many\n").unwrap();
+    let run = Lab::shared().line(&format!("diff -f {}", file.display()));
+    let expected = "c.yaml:4: topics.B.queues: expected a whole number";
+    assert!(run.status != 0 && run.err.contains(expected), "{run:?}");
+}

@@ -41,7 +41,9 @@ fn the_help_fits_one_screen_and_a_wrong_guess_is_answered() {
     for (guess, answer) in [
         ("topic craete T", "Did you mean topic create?"),
         ("topic add-partitions T", "queues (partitions)"),
-        ("pub T hello", "Did you mean topic pub?"),
+        ("pub T hello", "Did you mean topic produce?"),
+        ("lag", "Did you mean group list?"),
+        ("topics -n mq:9876", "`mqadmin topic` needs a verb."),
         ("topci list", "Did you mean topic list?"),
         ("groups lst", "Did you mean group list?"),
         ("topic serach T", "Did you mean topic search?"),

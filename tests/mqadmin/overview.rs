@@ -71,7 +71,7 @@ fn status_shows_name_servers_brokers_filter_servers_and_groups_on_one_screen() {
 
     let text = lab.ok("top --once");
     assert!(
-        text.contains("  in ") && text.contains("#Broker") && text.contains("ScreenCG"),
+        text.contains("  in ") && text.contains("  Broker  ") && text.contains("ScreenCG"),
         "{text}"
     );
     let run = lab.line("top --interval 0 --times 2 --output json");

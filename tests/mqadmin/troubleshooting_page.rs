@@ -69,7 +69,12 @@ fn the_commands_of_the_page_have_the_effect_that_it_describes() {
     service.gets("order-2", 2);
 
     wait_for_output(&lab, search, &[&id, "bad-price"]);
-    let texts = ["bad-price", "billing: DEAD_LETTER", "Pub", "Reminder"];
+    let texts = [
+        "bad-price",
+        "billing: failed: it is a dead letter",
+        "Pub",
+        "Reminder",
+    ];
     wait_for_output(&lab, &format!("id={id}\n{follow}"), &texts);
 
     fill(&lab, first, "Test", &["bad-test"]);

@@ -232,7 +232,7 @@ fn tags_and_last_select_the_same_messages_in_every_verb_and_bodies_come_first() 
     ] {
         let piped = lab.ok(&format!("topic consume Lasting {released}"));
         assert!(
-            piped.starts_with("MSGID: ") && piped.ends_with("BODY: four\n"),
+            piped.starts_with("four  [") && piped.lines().count() == 1,
             "{piped}"
         );
     }

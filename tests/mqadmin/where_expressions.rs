@@ -6,7 +6,7 @@ use minimq_protocol::body::FilterAttachment;
 use serde_json::json;
 
 use super::deployed_filters::DIVISIBLE;
-use super::support::{Lab, WAIT, bare, exit, runtime};
+use super::support::{Lab, WAIT, bare, runtime};
 
 /// Without blanks, so that it is one word of a line.
 const LARGE: &str = "($.order.total>100)AND($.country)IN('DE','FR')";

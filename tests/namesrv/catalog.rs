@@ -116,7 +116,7 @@ impl Service for Idle {
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_about_a_catalog_is_written_while_a_member_is_away() {
     let (list, addrs) = peers(&[0, 1, 2]);
-    let idle = Idle::start(&list, &addrs[2], json!({ "keeps_catalogs": true }));
+    let idle = Idle::start(&list, &addrs[2], json!({ "member": 2 }));
     let servers = start_all(&list, &addrs[..2]);
     let client = client(&addrs[1..2]);
     WAIT.until("the admission", || {
@@ -168,7 +168,7 @@ async fn an_old_name_server_is_not_admitted_and_a_slow_one_holds_up_no_election(
     assert!(!is_admitted());
 
     old.shutdown(PATIENCE).await;
-    let _slow = Idle::start(&list, &addrs[1], json!({ "keeps_catalogs": true }));
+    let _slow = Idle::start(&list, &addrs[1], json!({ "member": 1 }));
     WAIT.until("the admission", is_admitted);
     elect_first(&servers);
     set(&client, "key", "").await.unwrap();

@@ -16,7 +16,7 @@ use minimq_remoting::{Answers, Connection, Server, ServerConfig, Service};
 use minimq_testkit::wait::until_async;
 
 use super::in_sync::{Slave, in_sync};
-use super::replication::{NameServer, SLAVE, end, has_all};
+use super::replication::{SLAVE, end, has_all};
 use super::support::{Harness, signed};
 use super::users::{KEYS, about_app, allow, expect, new_user, send, user};
 

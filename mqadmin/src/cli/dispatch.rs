@@ -123,7 +123,8 @@ mod tests {
             for (_, spec) in verbs(noun).filter(|(_, spec)| spec.name.contains(' ')) {
                 spec.to_clap().debug_assert();
                 for example in spec.example.split("\n  mqadmin ") {
-                    let line = words(example);
+                    // A shell removes the quotes around an expression.
+                    let line = words(&example.replace(" > ", ">").replace('"', ""));
                     let call = resolve(&line).unwrap();
                     assert_eq!(call.spec.name, spec.name);
                     call.check_syntax().unwrap();

@@ -186,7 +186,15 @@ pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
             .map(|suggestion| format!(" Did you mean {suggestion}?"))
             .unwrap_or_default()
     };
-    let second_word = words.get(1).map(|word| word.to_ascii_lowercase());
+    let second_word = words
+        .get(1)
+        .filter(|word| !word.starts_with('-'))
+        .map(|word| word.to_ascii_lowercase());
+    if let (Some(noun), None) = (noun_named(first_word), &second_word) {
+        let mut lines = vec![format!("`mqadmin {}` needs a verb.", noun.name)];
+        lines.extend(noun_help(noun).lines().map(str::to_owned));
+        return lines;
+    }
     if let (Some(noun), Some(word)) = (noun_named(first_word), &second_word) {
         let suggestion = suggest_verb(noun, word)
             .or_else(|| first_command_with_verb(word).filter(|_| count_nouns_with(word) == 1))
@@ -213,9 +221,14 @@ pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
             .and_then(|word| first_command_with_verb(word))
     };
     let first_as_inexact_verb = || NOUNS.iter().find_map(|noun| suggest_verb(noun, first_word));
-    // Alone, `status` asks about the cluster, although it is a synonym of each noun's `describe`.
-    let suggestion = (first_word == "status")
-        .then(|| "cluster describe".to_owned())
+    // Both are synonyms of each noun's `describe`, but alone they ask about the whole cluster.
+    let overview = match first_word {
+        "status" => Some("cluster describe"),
+        "lag" => Some("group list"),
+        _ => None,
+    };
+    let suggestion = overview
+        .map(str::to_owned)
         .or_else(|| first_command_with_verb(first_word))
         .or_else(|| verb_in_one_word(first_word))
         .or_else(first_as_misspelt_noun)

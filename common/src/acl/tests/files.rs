@@ -46,8 +46,8 @@ fn files_that_are_wrong_are_refused_by_path_account_and_field_without_the_secret
         ),
         ("accounts: 5".to_owned(), "expected sequence"),
         (account("  topicPerms: {a: b}"), "expected sequence"),
-        ("accounts: [".to_owned(), "line 2"),
-        ("\t: x".to_owned(), "cannot start any token"),
+        ("accounts: [".to_owned(), "unclosed bracket '[' at line 1"),
+        ("accounts:\n\t- accessKey: x".to_owned(), "not with tabs"),
         ("accounts:\n \t- a: x".to_owned(), "not with tabs"),
     ] {
         let folder = tempdir().unwrap();

@@ -98,9 +98,14 @@ impl SourceFile {
         serde_saphyr::from_str_with_options(&self.text, options).map_err(|error| {
             let line = error.location().map(|at| at.line());
             let hint = self.syntax_hint().unwrap_or_default();
+            let path = line.map(|line| self.outline.path_at(line));
+            let key = path
+                .filter(|path| !path.is_empty())
+                .map(|path| format!("{}: ", path.join(".")));
             Failure::Refused(format!(
-                "{}: {}{hint}",
+                "{}: {}{}{hint}",
                 self.place(line),
+                key.unwrap_or_default(),
                 describe_error(&error)
             ))
         })
@@ -184,6 +189,7 @@ fn describe_error(error: &Error) -> String {
         }
         Error::Budget { .. } | Error::AliasReplayLimitExceeded { .. } => too_large_message(),
         Error::DuplicateMappingKey { key: Some(key), .. } => format!("{key} is given twice"),
+        Error::InvalidScalar { ty: "i32", .. } => "expected a whole number".to_owned(),
         other => other.render_with_formatter(&serde_saphyr::UserMessageFormatter),
     }
 }
@@ -215,6 +221,16 @@ impl Outline {
         let (key, rest) = path.split_first()?;
         let child = self.children().iter().find(|child| child.key == *key)?;
         child.value.line_of(rest).or(Some(child.line))
+    }
+
+    /// The keys that lead to `line`. The path ends above keys that share this line.
+    fn path_at(&self, line: u64) -> Vec<&str> {
+        let started = self.children().partition_point(|child| child.line <= line);
+        match &self.children()[..started] {
+            [] => Vec::new(),
+            [.., before, _] if before.line == line => Vec::new(),
+            [.., last] => [vec![last.key.as_str()], last.value.path_at(line)].concat(),
+        }
     }
 
     /// The first setting without a value. `depth` is that of `self`.
