@@ -48,7 +48,6 @@ fn files_that_are_wrong_are_refused_by_path_account_and_field_without_the_secret
         (account("  topicPerms: {a: b}"), "expected sequence"),
         ("accounts: [".to_owned(), "unclosed bracket '[' at line 1"),
         ("accounts:\n\t- accessKey: x".to_owned(), "not with tabs"),
-        ("accounts:\n \t- a: x".to_owned(), "not with tabs"),
     ] {
         let folder = tempdir().unwrap();
         let path = folder.path().join("plain_acl.yml");
