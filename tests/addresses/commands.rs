@@ -44,8 +44,17 @@ const REPLACED: [(&str, &str); 17] = [
 /// The example of each command, from the page that is generated from the tool. Those that remove something come last.
 fn examples() -> Vec<String> {
     let page = std::fs::read_to_string("docs/reference/commands.md").unwrap();
+    // The page only names RocketMQ's commands, so their examples come from the help.
+    let (own, stock) = page.split_once("## RocketMQ's commands").unwrap();
+    let helps = Vec::from_iter(stock.split("\n| `").skip(1).map(|row| {
+        let name = row.split('`').next().unwrap();
+        finish(tool().args(["help", name])).out
+    }));
+    let of_stock = helps
+        .iter()
+        .map(|help| help.split_once("Example:\n  mqadmin ").unwrap().1);
     let mut examples = Vec::new();
-    for rest in page.split("Example: `mqadmin ").skip(1) {
+    for rest in own.split("Example: `mqadmin ").skip(1).chain(of_stock) {
         let mut line = rest.split(['`', '\n']).next().unwrap().to_owned();
         if LEFT_OUT.iter().any(|name| line.starts_with(name)) {
             continue;

@@ -8,7 +8,8 @@ use minimq_common::{user_text, yaml};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::budget::BudgetBreach;
-use serde_saphyr::{Error, Spanned};
+use serde_saphyr::granit_parser::ErrorKind;
+use serde_saphyr::{Error, ExternalMessageSource, Spanned};
 
 use crate::failure::{Failure, cannot};
 
@@ -176,17 +177,24 @@ fn too_large_message() -> String {
     )
 }
 
+fn is_too_deep(error: &Error) -> bool {
+    match error {
+        Error::Budget { breach, .. } => matches!(breach, BudgetBreach::Depth { .. }),
+        // The scanner reads brackets ahead, so its own limit comes before the budget's.
+        Error::ExternalMessage { source, .. } => matches!(
+            &**source,
+            ExternalMessageSource::Parser(error) if matches!(error.kind(), ErrorKind::RecursionLimitExceeded)
+        ),
+        _ => false,
+    }
+}
+
 fn describe_error(error: &Error) -> String {
     match error {
         Error::AliasError { error, .. } => describe_error(error),
-        Error::Budget {
-            breach: BudgetBreach::Depth { .. },
-            ..
-        } => {
-            format!(
-                "a cluster file may be nested {MAX_DEPTH} levels deep: check its brackets and indentation"
-            )
-        }
+        _ if is_too_deep(error) => format!(
+            "a cluster file may be nested {MAX_DEPTH} levels deep: check its brackets and indentation"
+        ),
         Error::Budget { .. } | Error::AliasReplayLimitExceeded { .. } => too_large_message(),
         Error::DuplicateMappingKey { key: Some(key), .. } => format!("{key} is given twice"),
         Error::InvalidScalar { ty: "i32", .. } => "expected a whole number".to_owned(),
