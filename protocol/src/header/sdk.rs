@@ -89,5 +89,5 @@ pub const PROBE_FIELD: &str = "probe";
 
 /// In the answer to `DESCRIBE_FOR_SDK`: the bytes up to which the client may enlarge the topic's batches of its own
 /// accord. It is missing if a quota limits the rate of the client's sends. A broker that sets it also reads
-/// [`BORN_TIMES_FIELD`].
+/// `BORN_TIMES_FIELD`.
 pub const LARGE_BATCH_FIELD: &str = "largeBatchBytes";

@@ -3,7 +3,7 @@
 //!
 //! Consumers may be reading the log, so it is not truncated at once. The messages after the truncation point are copied
 //! to the quarantine, and the point is saved as `cut` in the file `epochs`. Recovery truncates the log there when the
-//! store is next opened ([`super::open`]).
+//! store is next opened (`super::open`).
 
 use std::collections::BTreeMap;
 use std::ops::Range;

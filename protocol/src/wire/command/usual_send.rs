@@ -64,7 +64,7 @@ pub struct UsualSend {
     frame: Bytes,
 }
 
-/// The unparsed values of a send's fields, indexed like [`NAMES`]. Access control needs them to verify the signature.
+/// The unparsed values of a send's fields, indexed like `NAMES`. Access control needs them to verify the signature.
 /// The properties are left out, because they need unescaping.
 #[derive(Debug, Default)]
 pub struct FieldTexts<'f>([Option<&'f str>; NAMES.len()]);
