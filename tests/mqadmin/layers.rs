@@ -50,7 +50,7 @@ const COMMANDS: &[&str] = &[
     "store_files",
     "message",
     "backup",
-    "broker/internals",
+    "broker/diagnostics",
     "cluster/overview",
     "group/queue_offset",
     "stock",

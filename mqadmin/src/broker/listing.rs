@@ -9,7 +9,7 @@ use minimq_ops::queries::answers::is_unsupported_request;
 use minimq_protocol::body::PlainAccessConfig;
 use serde_json::json;
 
-use super::internals::MastersArgs;
+use super::diagnostics::MastersArgs;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[

@@ -1,6 +1,6 @@
 //! The verbs of `mqadmin broker`.
 
-pub(crate) mod internals;
+pub(crate) mod diagnostics;
 pub(crate) mod keys;
 pub(crate) mod listing;
 

@@ -3,7 +3,7 @@
 use clap::Command;
 use minimq_common::similar::most_similar;
 
-use crate::broker::{internals, listing};
+use crate::broker::{diagnostics, listing};
 use crate::cli::completion::{CompletionArgs, script};
 use crate::cli::nouns::NOUNS;
 use crate::cluster::{config_check, file, import_metadata, overview};
@@ -93,7 +93,7 @@ const OWN_FAMILIES: &[(&str, &[&[CommandSpec]])] = &[
     (
         "Inside servers",
         &[
-            internals::COMMANDS,
+            diagnostics::COMMANDS,
             listing::COMMANDS,
             deploy::COMMANDS,
             servers::COMMANDS,

@@ -14,7 +14,7 @@ use minimq_ops::queries::lag::{GroupLag, Scope};
 use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::name::RETRY_PREFIX;
 
-use crate::broker::internals::{MastersArgs, flatten_answers};
+use crate::broker::diagnostics::{MastersArgs, flatten_answers};
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 use crate::views::lag_columns::lag_details;
 

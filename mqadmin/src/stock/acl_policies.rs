@@ -16,7 +16,7 @@ use minimq_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo};
 
 use super::user_copies::{Direction, copy_acls};
 use super::users::{change_everywhere, check_exists};
-use crate::broker::internals::flatten_answers;
+use crate::broker::diagnostics::flatten_answers;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 use crate::views::replaced_acl_entries::replacement_warnings;
 

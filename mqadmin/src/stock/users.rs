@@ -20,7 +20,7 @@ use serde_json::json;
 
 use super::acl_accounts::read_secret;
 use super::user_copies::{Direction, copy_users};
-use crate::broker::internals::flatten_answers;
+use crate::broker::diagnostics::flatten_answers;
 use crate::syntax::command::{CommandSpec, Outcome, Run};
 
 pub(crate) const COMMANDS: &[CommandSpec] = &[

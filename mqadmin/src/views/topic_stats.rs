@@ -134,7 +134,7 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
             failures.push("some topics have no figures: the account may not see them".to_owned());
         }
     }
-    let heading_if_on_terminal = |heading| if cx.writes_for_people() { heading } else { "" };
+    let heading_for_people = |heading| if cx.writes_for_people() { heading } else { "" };
     let columns: &[Column<TopicSummary<'_>>] = &[
         ("#Topic", "topic", |row| plain_cell(row.topic)),
         ("#Queues", "queues", |row| {
@@ -143,7 +143,7 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
         ("#Messages", "messages", |row| {
             plain_cell(row.total.map(|total| total.messages))
         }),
-        (heading_if_on_terminal("#Size"), "estimatedBytes", |row| {
+        (heading_for_people("#Size"), "estimatedBytes", |row| {
             let total = row.total.unwrap_or_default();
             formatted_cell(total.bytes, total.size_text())
         }),
@@ -152,7 +152,7 @@ pub(crate) async fn list_topics(cx: &Context, names: &[String], order: Order) ->
         }),
         ("#Lag", "lag", |row| plain_cell(row.lag)),
         // `slowest` is the lag of the group that is furthest behind in time.
-        (heading_if_on_terminal("#Lag Time"), "lagMillis", |row| {
+        (heading_for_people("#Lag Time"), "lagMillis", |row| {
             formatted_cell(row.slowest.oldest_age_ms(), row.slowest.oldest_age_text())
         }),
         ("#Last Updated", "lastUpdated", |row| {
