@@ -355,6 +355,13 @@ fn the_messages_that_only_a_lost_site_has_are_sent_again_unchanged() {
         )
     };
     assert_eq!(timers(&second), timers(first));
+
+    let repeated = second.line(&format!("{resend} --json"));
+    let repeated: Value = serde_json::from_str(&repeated.out).unwrap();
+    assert_eq!(
+        repeated,
+        serde_json::json!({ "topics": {}, "present": 5, "sent": 0 })
+    );
     drop(undecided);
 
     // `topic produce` reads a dump too.

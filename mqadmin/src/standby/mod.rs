@@ -1,6 +1,7 @@
 //! The verbs of `mqadmin standby`.
 
-pub(crate) mod resend;
+mod present;
+mod resend;
 
 use crate::backup::standby::{describe, drill, follow, forget, promote};
 use crate::standby::resend::resend;

@@ -1,13 +1,14 @@
 //! `standby resend`: sends the messages that only a lost site's store has to the site that has taken over.
 //!
 //! It sends what producers had sent. What the broker derived from that is left out, because the second site derives it
-//! again: the journal, retries, dead letters, and the deliveries of timers. So is a timer that was recalled.
+//! again: the journal, retries, dead letters, and the deliveries of timers. So is a timer that was recalled, and a
+//! message that the second site has already.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use clap::Args;
-use minimq_client::{Error, Message};
+use minimq_client::Message;
 use minimq_common::acl::is_retry_or_dlq_topic;
 use minimq_journal::{Change, Origin, Record, RecordKind, TIMERS_PER_BLOCK};
 use minimq_ops::connection::context::Context;
@@ -17,6 +18,7 @@ use minimq_ops::options::values::within;
 use minimq_ops::output::report::Report;
 use minimq_ops::output::{terminal, text};
 use minimq_protocol::message::RecordRef;
+use minimq_protocol::message::crc::body_crc;
 use minimq_protocol::message::properties::name as property;
 use minimq_protocol::message::timer::{added, stored_due_ms};
 use minimq_protocol::name;
@@ -24,6 +26,7 @@ use minimq_store::RecoveryReport;
 use minimq_store::verify::StoreReader;
 use serde_json::json;
 
+use super::present::{Candidate, find_present};
 use crate::message::files::MessageSpec;
 use crate::message::send::send_all;
 use crate::message::send_input::{MessageSink, spawn_reader};
@@ -90,10 +93,10 @@ impl Tail {
 /// journal says that a timer is done in any case, but after a delivery or a move only once the copy is in the log.
 #[derive(Default)]
 struct Timers {
-    /// By the queue offset of a waiting timer's latest copy: the log offset of its first record, and its topic.
-    waiting: BTreeMap<i64, (i64, String)>,
-    /// The topic of each cancelled timer, by the log offset of its first record.
-    cancelled: BTreeMap<i64, String>,
+    /// By the queue offset of a waiting timer's latest copy: the log offset of its first record.
+    waiting: BTreeMap<i64, i64>,
+    /// By the log offset of the first record.
+    cancelled: BTreeSet<i64>,
 }
 
 impl Timers {
@@ -101,9 +104,7 @@ impl Timers {
     fn follow(&mut self, record: &RecordRef<'_>, destination: Option<&str>) {
         let is_timer = record.topic() == name::TIMER_TOPIC;
         let timer = match Origin::of(record) {
-            None if is_timer => {
-                destination.map(|topic| (record.physical_offset(), topic.to_owned()))
-            }
+            None if is_timer => destination.map(|_| record.physical_offset()),
             Some(Origin::Timed(copied)) => self.waiting.remove(&copied).filter(|_| is_timer),
             Some(Origin::Journal) if !self.waiting.is_empty() => return self.cancel(record.body()),
             _ => None,
@@ -161,16 +162,15 @@ fn message_of(record: &RecordRef<'_>, topic: &str) -> Result<(Message, MessageOr
 
 /// What a first reading of the log has found.
 struct Survey {
-    counts_by_topic: BTreeMap<String, u64>,
+    /// The messages to send, unless the second site has them.
+    candidates: Vec<Candidate>,
     open_transactions: usize,
-    /// By log offset.
-    cancelled_timers: BTreeSet<i64>,
     log: RecoveryReport,
 }
 
 /// Checks every message, so that nothing is sent unless all can be.
 fn survey(reader: &StoreReader, mut tail: Tail) -> Result<Survey, Failure> {
-    let mut counts_by_topic = BTreeMap::<String, u64>::new();
+    let mut candidates = Vec::new();
     let mut timers = Timers::default();
     let log = scan(reader, |record| {
         let start = record.physical_offset();
@@ -182,8 +182,17 @@ fn survey(reader: &StoreReader, mut tail: Tail) -> Result<Survey, Failure> {
         let destination = tail.destination(record);
         timers.follow(record, destination);
         if let Some(topic) = destination {
-            drop(message_of(record, topic)?);
-            *counts_by_topic.entry(topic.to_owned()).or_default() += 1;
+            let (message, origin) = message_of(record, topic)?;
+            candidates.push(Candidate {
+                log_offset: start,
+                topic: topic.to_owned(),
+                waits_in: [name::TIMER_TOPIC, name::SCHEDULE_TOPIC]
+                    .into_iter()
+                    .find(|waits_in| *waits_in == record.topic()),
+                id: origin.id,
+                born_ms: record.born_timestamp(),
+                body_crc: body_crc(message.body()),
+            });
         }
         Ok(ControlFlow::Continue(()))
     })?;
@@ -194,45 +203,17 @@ fn survey(reader: &StoreReader, mut tail: Tail) -> Result<Survey, Failure> {
             log.end.get()
         )));
     }
-    for topic in timers.cancelled.values() {
-        counts_by_topic
-            .entry(topic.clone())
-            .and_modify(|count| *count -= 1);
-    }
-    counts_by_topic.retain(|_, count| *count > 0);
-    if let Some(topic) = tail.topic.filter(|_| counts_by_topic.is_empty()) {
+    candidates.retain(|candidate| !timers.cancelled.contains(&candidate.log_offset));
+    if let Some(topic) = tail.topic.filter(|_| candidates.is_empty()) {
         return Err(Failure::NotFound(format!(
             "this store has no message for {topic} after --from: `--dry-run` without --topic lists the topics"
         )));
     }
     Ok(Survey {
-        counts_by_topic,
+        candidates,
         open_transactions: tail.open_transactions.len(),
-        cancelled_timers: timers.cancelled.into_keys().collect(),
         log,
     })
-}
-
-/// Otherwise a broker might create a topic without its settings, or only some topics would get their messages.
-async fn require_topics(
-    cx: &Context,
-    topics: impl Iterator<Item = &String>,
-) -> Result<(), Failure> {
-    let mut missing = Vec::new();
-    for topic in topics {
-        match cx.admin.topic_route(topic).await {
-            Err(Error::TopicNotFound { .. }) => missing.push(topic.as_str()),
-            route => drop(route?),
-        }
-    }
-    if missing.is_empty() {
-        return Ok(());
-    }
-    Err(Failure::NotFound(format!(
-        "nothing is sent, because this site lacks {}: create each with `mqadmin topic create`, or send the others one \
-         by one with --topic",
-        missing.join(", ")
-    )))
 }
 
 pub(crate) async fn resend(cx: &Context, args: &ResendArgs) -> Outcome {
@@ -243,25 +224,40 @@ pub(crate) async fn resend(cx: &Context, args: &ResendArgs) -> Outcome {
         open_transactions: BTreeSet::new(),
     };
     let found = survey(&reader, tail.clone())?;
-    require_topics(cx, found.counts_by_topic.keys()).await?;
-    let total: u64 = found.counts_by_topic.values().sum();
-    let counts =
-        (found.counts_by_topic.iter()).map(|(topic, count)| format!("{count} for {topic}"));
-    let mut effect = format!("The store has {}", text::count(total, "message"));
+    let present = find_present(cx, &found.candidates).await?;
+    let (mut wanted, mut counts_by_topic) = (BTreeSet::new(), BTreeMap::<String, u64>::new());
+    for candidate in found.candidates {
+        if !present.contains(&candidate.log_offset) {
+            wanted.insert(candidate.log_offset);
+            *counts_by_topic.entry(candidate.topic).or_default() += 1;
+        }
+    }
+    let total = wanted.len() as u64;
+    let counts = (counts_by_topic.iter()).map(|(topic, count)| format!("{count} for {topic}"));
+    let mut effect = format!(
+        "The store has {} that this site lacks",
+        text::count(total, "message")
+    );
     if total > 0 {
         effect += &format!(": {}", Vec::from_iter(counts).join(", "));
     }
+    let present_line = (!present.is_empty()).then(|| {
+        let messages = text::count_as(present.len(), "message is", "messages are");
+        format!("{messages} here already, and left out.")
+    });
     let undecided = (found.open_transactions > 0).then(|| {
         let transactions = text::count_as(found.open_transactions, "transaction", "transactions");
         format!(
             "{transactions} had not ended, and cannot be sent: `storeDump` shows the half messages"
         )
     });
-    let report = Report::new(json!({ "topics": found.counts_by_topic, "sent": 0 }))
-        .line(format!("{effect}."))
-        .with_effect(effect)
-        .with_warnings(undecided)
-        .with_failures(damage_in(&found.log, args.from));
+    let report =
+        Report::new(json!({ "topics": counts_by_topic, "present": present.len(), "sent": 0 }))
+            .line(format!("{effect}."))
+            .lines(present_line)
+            .with_effect(effect)
+            .with_warnings(undecided)
+            .with_failures(damage_in(&found.log, args.from));
     if cx.dry_run {
         return Ok(report);
     }
@@ -269,7 +265,7 @@ pub(crate) async fn resend(cx: &Context, args: &ResendArgs) -> Outcome {
     let set = args.store.set_name();
     let messages = spawn_reader(move |sink: &MessageSink| {
         let scanned = scan(&reader, |record| {
-            let is_wanted = !found.cancelled_timers.contains(&record.physical_offset());
+            let is_wanted = wanted.contains(&record.physical_offset());
             let Some(topic) = tail.destination(record).filter(|_| is_wanted) else {
                 return Ok(ControlFlow::Continue(()));
             };
@@ -292,13 +288,8 @@ pub(crate) async fn resend(cx: &Context, args: &ResendArgs) -> Outcome {
     producer.shutdown().await;
     let mut summary = summary?;
     summary.fail_if_nothing_is_sent()?;
-    let to_repeat = (!summary.failed_topics.is_empty()).then(|| {
-        let topics = Vec::from_iter(summary.failed_topics.iter().map(String::as_str));
-        format!(
-            "repeat the command with --topic for each of: {}",
-            topics.join(", ")
-        )
-    });
+    let to_repeat =
+        (summary.sent < total).then(|| "repeat the command to send the rest".to_owned());
     Ok(report
         .with_field("sent", summary.sent.into())
         .line(format!(
