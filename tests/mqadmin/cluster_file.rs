@@ -155,6 +155,7 @@ fn a_mistake_is_named_with_its_line_and_nothing_is_changed() {
         ("  T:\n    perm: 6\n    qeues: 2", "unknown field `qeues`"),
         ("  T:\n    queues:", "value is missing"),
         ("  T:\n    queues: -1", "0 to 16384 queues"),
+        ("  T:\n    queues: 0", "at least 1 queue"),
         ("  T:\n\tqueues: 1", "a tab"),
         ("  T:\n    sets: [broker-z]", "of broker-a"),
         ("  T:\n    attributes:\n      dedup.window: 0", "from 1 to"),
@@ -184,6 +185,13 @@ fn a_mistake_is_named_with_its_line_and_nothing_is_changed() {
         );
     }
     assert_eq!(lab.ok("export"), before);
+}
+
+#[test]
+fn the_export_of_a_topic_without_queues_can_be_applied() {
+    let lab = Lab::start(&[], 1);
+    lab.ok("updateTopic -b broker-a -t Closed -r 0 -w 0");
+    assert_eq!(File::new(lab.ok("export")).ok(&lab, "apply"), NO_CHANGE);
 }
 
 #[test]

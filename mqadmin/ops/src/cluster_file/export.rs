@@ -116,6 +116,7 @@ async fn topics_section(cx: &Context, sets: &[SetState]) -> Result<Section, Fail
             copies_of(name).map(|(_, topic)| of_topic(topic)),
         );
         if settings.get("readQueueNums") == settings.get("writeQueueNums")
+            && settings.get("readQueueNums") != Some(&0.into())
             && let Some(queues) = settings.remove("readQueueNums")
         {
             settings.remove("writeQueueNums");

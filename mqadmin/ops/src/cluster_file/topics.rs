@@ -204,6 +204,12 @@ fn validate_entry(plan: &mut Plan, sets: &[SetState], name: &str, entry: &Topic)
         );
     }
 
+    if entry.queues == Some(0) {
+        plan.add_error(
+            &["topics", name, "queues"],
+            "a topic needs at least 1 queue. To close it, set readQueueNums or writeQueueNums to 0",
+        );
+    }
     if entry.queues.is_some() && entry.read_queue_nums.or(entry.write_queue_nums).is_some() {
         plan.add_error(
             &["topics", name, "queues"],
