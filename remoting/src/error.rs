@@ -208,6 +208,25 @@ pub enum CallError {
 }
 
 impl CallError {
+    /// The address of the server that was called.
+    #[must_use]
+    pub fn peer(&self) -> String {
+        match self {
+            Self::Connect { addr, .. }
+            | Self::BackingOff { addr, .. }
+            | Self::Timeout { peer: addr, .. } => addr.to_string(),
+            Self::TooMany { peer, .. }
+            | Self::Send(
+                SendError::Closed { peer, .. }
+                | SendError::OutboxFull { peer, .. }
+                | SendError::AllFull { peer, .. }
+                | SendError::TooLong { peer, .. },
+            ) => peer.to_string(),
+        }
+    }
+}
+
+impl CallError {
     /// Whether it is certain that the peer has not received the request.
     pub fn never_sent(&self) -> bool {
         match self {

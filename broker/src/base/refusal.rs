@@ -28,6 +28,8 @@ pub(crate) struct Refusal {
     /// A machine-readable cause. For sends, pulls and receives, it is set only if the refusal is due to the broker's
     /// state rather than the request's content.
     pub kind: Option<RefusalKind>,
+    /// Some steps of the request have taken effect, and the remark says so.
+    pub is_partly_applied: bool,
 }
 
 impl Refusal {
@@ -37,6 +39,7 @@ impl Refusal {
             code,
             remark: remark.into(),
             kind: None,
+            is_partly_applied: false,
         }
     }
 
@@ -94,11 +97,12 @@ impl Refusal {
     /// Marks the request as partly applied, by prefixing the remark with `PARTLY_DONE`. Clients otherwise assume that a
     /// refusal with a `kind` has changed nothing.
     pub(crate) fn partly_applied(self) -> Self {
-        if self.remark.starts_with(PARTLY_DONE) {
+        if self.is_partly_applied {
             return self;
         }
         Self {
             remark: format!("{PARTLY_DONE}: {}", self.remark).into(),
+            is_partly_applied: true,
             ..self
         }
     }

@@ -87,7 +87,11 @@ impl Replication {
             .into());
         }
         if policy.forbids_truncation_at(truncate_at) {
-            return Err(LogMismatch::LacksConfirmed(truncate_at).into());
+            return Err(LogMismatch::LacksConfirmed {
+                at: truncate_at,
+                own_address: self.identity.address.clone(),
+            }
+            .into());
         }
         // The master may also lack changes of ACL users that were made after this offset. In that case the local users
         // must be quarantined before the master's users replace them.

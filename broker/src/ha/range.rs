@@ -57,11 +57,11 @@ pub(super) enum LogMismatch {
     #[error("it lost its log from offset {0} on, which this slave still has")]
     Lost(i64),
     #[error(
-        "it lacks the confirmed messages that this slave has from offset {0} on, as after a restore of its disk. This \
+        "it lacks the confirmed messages that this slave has from offset {at} on, as after a restore of its disk. This \
          slave keeps them, and copies nothing. If this lasts, choose what to lose: make this slave master with \
-         `mqadmin broker elect HOST:PORT --force`, or move its store away and start it with an empty one"
+         `mqadmin broker elect {own_address} --force`, or move its store away and start it with an empty one"
     )]
-    LacksConfirmed(i64),
+    LacksConfirmed { at: i64, own_address: String },
     #[error(
         "its log differs from this slave's from offset {at} on. That concerns {len} bytes here, more than a crash can \
          explain: one of both may have the store of another broker set. Check storePathRootDir of both. If the \

@@ -136,6 +136,7 @@ impl Replication {
             let no_master = slave_info.master_addr.is_none() && !self.role.uses_elections();
             return HaRuntimeInfo {
                 ha_client_runtime_info: slave_info,
+                needs_operator: self.master.needs_operator().then_some(true),
                 trouble: self
                     .master
                     .trouble()

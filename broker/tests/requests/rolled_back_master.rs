@@ -2,7 +2,9 @@
 //! otherwise.
 
 use minimq_common::temporary::TemporaryFolder;
-use minimq_protocol::code::response;
+use minimq_protocol::Command;
+use minimq_protocol::body::HaRuntimeInfo;
+use minimq_protocol::code::{request, response};
 use minimq_store::patch::log_losses;
 use minimq_testkit::wait::until_async;
 
@@ -78,7 +80,13 @@ async fn if_both_logs_have_confirmed_messages_an_operator_chooses_and_health_sho
     })
     .await;
     let slave = Harness::start_in(stores.of_slave, &slave_keys).await;
-    trouble(&slave, &["lacks the confirmed messages", "--force"]).await;
+    let advice = format!("elect {} --force", slave.broker.identity.address);
+    trouble(&slave, &["lacks the confirmed messages", &advice]).await;
+    let status = slave
+        .call(Command::request(request::GET_BROKER_HA_STATUS))
+        .await;
+    let status = HaRuntimeInfo::from_json(&status.body).unwrap();
+    assert_eq!(status.needs_operator, Some(true));
     for broker in [&master, &slave] {
         assert!(!broker.broker.start_again.is_cancelled(), "it cuts nothing");
     }

@@ -247,7 +247,7 @@ impl Admin {
         {
             let request = version_request(request::GET_FILTER_MODULE, name, version);
             if let Err(error) = self.call(&broker.addr, request).await
-                && error.to_string().contains("AclException")
+                && error.is_access_failure()
             {
                 return Err(error);
             }

@@ -57,6 +57,8 @@ body! {
         master: bool = "master";
         /// Where a master's log ends.
         master_commit_log_max_offset: i64 = "masterCommitLogMaxOffset";
+        /// Set if waiting does not end the `trouble` of a slave. Only mini-MQ brokers send this field.
+        needs_operator: Option<bool> = "needsOperator";
         /// Why replication does not work, if it does not. Only mini-MQ brokers send this field.
         trouble: Option<String> = "trouble";
     }

@@ -306,9 +306,8 @@ impl ClientChange<'_> {
             // answer.
             response::SUCCESS | response::REQUEST_CODE_NOT_SUPPORTED => Ok(answer),
             code => Err(Refusal {
-                code,
-                remark: answer.remark().to_owned().into(),
                 kind: RefusalKind::of(&answer),
+                ..Refusal::new(code, answer.remark().to_owned())
             }),
         }
     }

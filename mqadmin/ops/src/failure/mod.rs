@@ -179,14 +179,21 @@ impl Failure {
         }
     }
 
-    /// As [`describe`](Self::describe), with the server's address if the text does not contain it.
+    /// As [`describe`](Self::describe), with the server's address.
     pub fn describe_at(&self, addr: &str) -> String {
-        with_addr(self.describe(), addr)
+        match self {
+            Self::Client(error) => Self::describe_error_at(addr, error),
+            other => format!("{addr}: {}", other.describe()),
+        }
     }
 
     /// As [`describe_at`](Self::describe_at), for a client error.
     pub fn describe_error_at(addr: &str, error: &Error) -> String {
-        with_addr(describe_client_error(error), addr)
+        let text = describe_client_error(error);
+        match described_server(error) {
+            Some(server) if server == addr => text,
+            _ => format!("{addr}: {text}"),
+        }
     }
 }
 
@@ -217,11 +224,18 @@ fn describe_client_error(error: &Error) -> String {
     }
 }
 
-fn with_addr(text: String, addr: &str) -> String {
-    if text.contains(addr) {
-        text
-    } else {
-        format!("{addr}: {text}")
+/// The server that the description of the error names.
+fn described_server(error: &Error) -> Option<String> {
+    match error {
+        Error::SendFailed { source, .. } | Error::Interrupted { source } => {
+            described_server(source)
+        }
+        Error::Refused { .. } if wording::is_plain() && plain::omits_server(error) => None,
+        Error::Refused { addr, .. }
+        | Error::BadAnswer { addr, .. }
+        | Error::ReceiveLimit { addr, .. } => Some(addr.clone()),
+        Error::NameServers { source, .. } | Error::Call(source) => Some(source.peer()),
+        _ => None,
     }
 }
 

@@ -29,6 +29,12 @@ pub fn describe(error: &Error) -> String {
     }
 }
 
+/// Whether [`describe`] speaks of the whole cluster, and not of the server that has refused.
+pub(super) fn omits_server(error: &Error) -> bool {
+    error.refusal_kind() == Some(RefusalKind::AccessControlOff)
+        || matches!(error, Error::Refused { remark, .. } if AccessProblem::of(without_exception(remark)).is_some())
+}
+
 fn reword_refusal(addr: &str, remark: &str) -> String {
     let reason = without_exception(remark);
     match AccessProblem::of(reason) {

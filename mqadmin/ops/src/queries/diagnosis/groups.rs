@@ -38,7 +38,10 @@ pub(super) async fn examine(
     let (lags, mut failures) = lag::read(cx, &addrs, Scope::All).await?;
     let groups = with_members(cx, &lags, &mut failures).await;
     let (dead_letter_counts, dead_letter_errors) = dead_letters::counts_by_group(cx).await?;
-    failures.extend(dead_letter_errors);
+    // Dead letters are counted at all sets, and one whose master was not reached is a finding already.
+    if masters.len() == state.sets.len() {
+        failures.extend(dead_letter_errors);
+    }
     findings.extend(dead_letter_counts.iter().map(|(group, count)| {
         finding(
             Severity::Warning,
@@ -52,15 +55,6 @@ pub(super) async fn examine(
         )
         .with_group(group)
     }));
-    // Keep only the errors that name one of `masters`. Any other master was already reported as unreachable.
-    let failures = failures
-        .into_iter()
-        .filter(|text| {
-            masters
-                .iter()
-                .any(|master| text.contains(&master.address.addr))
-        })
-        .collect();
     let received = received_queues(cx, &groups).await;
     check_receiving_groups(&received, findings);
     group_settings::examine(masters, &groups, findings);

@@ -5,7 +5,7 @@ use minimq_common::acl::DIGEST_FIELD;
 use minimq_protocol::Command;
 use minimq_protocol::body::MASTER_ID;
 use minimq_protocol::code::{request, response};
-use minimq_protocol::report::health::{IS_LONE_NODE, Impact, NEEDS_NO_SLAVE};
+use minimq_protocol::report::health::{IS_LONE_NODE, NEEDS_NO_SLAVE};
 
 use super::{Finding, Severity, causes, disks, finding};
 use crate::connection::context::{BrokerAddress, Context};
@@ -228,12 +228,9 @@ fn check_has_slaves(layout: Layout, set: &BrokerSet, master: &Node) -> Option<Fi
 }
 
 fn check_replicating(set: &BrokerSet, slave: &Node) -> Option<Finding> {
-    let error = slave.replication.as_ref()?.trouble.as_ref()?;
-    // A slave that merely cannot reach its master stays ready. If `error` makes the slave not ready, only an operator
-    // can solve the problem.
-    let needs_operator = (slave.problems())
-        .any(|problem| problem.impact == Impact::NotReady && problem.reason.starts_with(error));
-    let remedy = match needs_operator {
+    let replication = slave.replication.as_ref()?;
+    let error = replication.trouble.as_ref()?;
+    let remedy = match replication.needs_operator.unwrap_or(false) {
         _ if set.master().is_none() => {
             "see why the set has no master, and keep this member's data, which may be the last copy. If half of the \
              nodes or more have lost theirs, follow \"If two disks are lost\" in docs/reference/nodes.md"
@@ -249,8 +246,7 @@ fn check_replicating(set: &BrokerSet, slave: &Node) -> Option<Finding> {
         Severity::Error,
         "nothing copied",
         slave.title(),
-        // The broker's advice has a placeholder for its own address.
-        error.replace("HOST:PORT", slave.addr()),
+        error.clone(),
         remedy,
     ))
 }
@@ -374,15 +370,15 @@ fn check_filter_servers(state: &ClusterState, set: &BrokerSet) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use minimq_protocol::report::health::{ProblemKind, ProblemList};
+    use minimq_protocol::report::health::{Impact, ProblemKind, ProblemList};
 
     use super::super::server_findings;
     use super::*;
     use crate::queries::health::Health;
 
     #[test]
-    fn a_slave_that_keeps_its_messages_is_one_finding_with_its_own_address() {
-        let error = "this slave keeps them: `mqadmin broker elect HOST:PORT --force`";
+    fn a_slave_that_keeps_its_messages_is_one_finding_that_needs_an_operator() {
+        let error = "this slave keeps them: `mqadmin broker elect b1:1 --force`";
         let mut problems = ProblemList::default();
         for reason in [
             &format!("{error}. It serves no consumers"),
@@ -400,7 +396,9 @@ mod tests {
             });
             node.is_registered = true;
             node.broker.state = Health::Reported(problems);
-            node.replication.get_or_insert_default().trouble = (id == 1).then(|| error.to_owned());
+            let replication = node.replication.get_or_insert_default();
+            replication.trouble = (id == 1).then(|| error.to_owned());
+            replication.needs_operator = (id == 1).then_some(true);
             node
         });
         let set = BrokerSet {
