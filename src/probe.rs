@@ -15,11 +15,12 @@ pub(crate) fn all_ready(ports: &[u16]) -> Result<bool, String> {
     // `None` until a server has answered.
     let mut are_all_ready = None;
     for &port in ports {
-        // A server that enforces TLS closes a plain connection.
-        let (is_ready, text) = match readiness("http", port).or_else(|_| readiness("https", port)) {
+        let (is_ready, text) = match readiness("http", port) {
             Ok(answer) => answer,
             Err(ureq::Error::Io(error)) if error.kind() == ErrorKind::ConnectionRefused => continue,
-            Err(error) => return Err(format!("port {port} does not answer in HTTP: {error}")),
+            // A server that enforces TLS closes a plain connection.
+            Err(_) => readiness("https", port)
+                .map_err(|error| format!("port {port} does not answer in HTTP: {error}"))?,
         };
         println!("{port}: {}", text.trim());
         *are_all_ready.get_or_insert(true) &= is_ready;

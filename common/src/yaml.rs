@@ -17,6 +17,21 @@ pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, serde_saphyr::Error
     serde_saphyr::from_slice_with_options(bytes, options())
 }
 
+/// A sentence to append to a syntax error, if the text has a common mistake that the parser's message does not name.
+pub fn syntax_hint(text: &str) -> Option<String> {
+    text.lines()
+        .zip(1..)
+        .find_map(|(line, number): (&str, usize)| {
+            let cause = match line.trim_start_matches(' ') {
+                line if line.starts_with('\t') => "is indented with a tab: use spaces",
+                line if line.contains('\u{a0}') => "has a no-break space: use a plain one",
+                line if line.starts_with("```") => "is a Markdown fence: remove it",
+                _ => return None,
+            };
+            Some(format!(". Line {number} {cause}"))
+        })
+}
+
 /// Writes each value on one line.
 pub fn to_text(value: &impl Serialize) -> Result<String, serde_saphyr::ser::Error> {
     let options =

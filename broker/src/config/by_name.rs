@@ -66,17 +66,6 @@ impl BrokerConfig {
         }
     }
 
-    /// The value of a key as text. `None` if the key is unknown or unset.
-    pub(crate) fn value_of(&self, name: &str) -> Option<String> {
-        let mut found = None;
-        self.show(&mut |key, value| {
-            if key.name == name {
-                found = value;
-            }
-        });
-        found
-    }
-
     /// A copy of this configuration with one key changed. `None` if the value is invalid.
     pub(crate) fn with_value(&self, key: &str, value: &str) -> Option<Self> {
         let mut changed = self.clone();

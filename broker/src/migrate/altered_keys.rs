@@ -9,7 +9,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use minimq_common::config::{Config, ConfigError, Origin, RawSetting, Sources, Warning, find_key};
+use minimq_common::config::{
+    Config, ConfigError, Origin, RawSetting, Section, Sources, Warning, find_key,
+};
 use minimq_common::properties_file::PropertiesFile;
 use minimq_protocol::catalog::entries::BrokerKeyEntry;
 

@@ -85,15 +85,7 @@ impl RawAclFile {
     pub(super) fn parse(bytes: &[u8]) -> Result<Option<Self>, String> {
         // Scalars are read as text, so that a numeric secret keeps its spelling.
         yaml::parse::<Option<Self>>(bytes).map_err(|error| {
-            let indented_with_tab = bytes.split(|byte| *byte == b'\n').any(|line| {
-                let first = line.iter().find(|byte| **byte != b' ');
-                first == Some(&b'\t')
-            });
-            let hint = if indented_with_tab {
-                "; YAML lines are indented with blanks, not with tabs"
-            } else {
-                ""
-            };
+            let hint = yaml::syntax_hint(&String::from_utf8_lossy(bytes)).unwrap_or_default();
             format!("{error}{hint}")
         })
     }

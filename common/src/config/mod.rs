@@ -127,6 +127,17 @@ pub trait Section: Default + Clone + Send + Sync + 'static {
 
     /// Computes the defaults that depend on other keys. A key keeps its value if `given` says that the user has set it.
     fn derive(&mut self, given: &dyn Fn(&str) -> bool);
+
+    /// The value of a key as text. `None` if the key is unknown or not set.
+    fn value_of(&self, name: &str) -> Option<String> {
+        let mut found = None;
+        self.show(&mut |key, value| {
+            if key.name == name {
+                found = value;
+            }
+        });
+        found
+    }
 }
 
 /// The declaration of a key, by its name or an alias.

@@ -139,6 +139,9 @@ impl Sources {
     /// meant for another server or program.
     fn misspelt_variables<T: Section>(&self) -> Vec<Warning> {
         let normalized = |name: &str| name.trim_start_matches(ENV_PREFIX).replace('_', "");
+        let is_one_typo_away = |name: &str, known: &str| {
+            name.len().abs_diff(known.len()) <= 1 && strsim::osa_distance(name, known) <= 1
+        };
         let known = LazyCell::new(known_variables::<T>);
         let is_misspelt = |name: &&String| {
             name.starts_with(ENV_PREFIX)
@@ -146,7 +149,7 @@ impl Sources {
                 && !CLIENT_VARIABLES.contains(&name.as_str())
                 && known
                     .iter()
-                    .any(|known| strsim::osa_distance(&normalized(name), &normalized(known)) <= 1)
+                    .any(|known| is_one_typo_away(&normalized(name), &normalized(known)))
         };
         let names = self.environment.iter().map(|(name, _)| name);
         let warning = |name: &String| Warning::Literal {

@@ -397,7 +397,7 @@ impl Consensus {
             keeps_catalogs: true,
             has_orders: self.applied_catalogs().orders().next().is_some(),
             checks_access: self.catalog_server.checks_access,
-            member: Some(self.raft_id),
+            member: self.raft_id,
             leads: self.leads(),
             membership_index: membership.and_then(|membership| membership.log_id().index()),
             time_ms: Some(Clock::system().now_ms()),

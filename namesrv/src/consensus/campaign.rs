@@ -116,7 +116,7 @@ impl Consensus {
         .await;
         // Compare the Raft id, because a server that has lost its log restarts with a new one. Check the silence again,
         // because a heartbeat may have arrived during the probe.
-        let is_alive = matches!(answer, Ok(Ok(hello)) if hello.member(ServerId::from_raft_id(leader)) == leader);
+        let is_alive = matches!(answer, Ok(Ok(hello)) if hello.member == leader);
         !is_alive && silence() > max_silence
     }
 

@@ -55,7 +55,7 @@ impl Consensus {
         if !self.is_minority_of(peer_count) && self.leader().is_some() {
             return None;
         }
-        let local_group = self.hello().into_group(self.id)?;
+        let local_group = self.hello().into_group()?;
         superseding_peer(&local_group, &self.ask_for_groups().await, peer_count)
     }
 
@@ -78,7 +78,7 @@ impl Consensus {
         let mut groups = BTreeMap::new();
         for id in self.peers.ids().filter(|id| *id != self.id) {
             if let Ok(hello) = self.network.hello(id).await {
-                groups.extend(hello.into_group(id).map(|group| (id, group)));
+                groups.extend(hello.into_group().map(|group| (id, group)));
             }
         }
         groups

@@ -229,7 +229,7 @@ impl Consensus {
         let Some(members) = groups.find(|members| !members.is_empty()) else {
             // No peer knows of a group. But a peer whose Raft id is not its slot's number is a new incarnation, so a
             // group did exist and its log is lost. Do not silently start an empty one.
-            if let Some((id, _)) = hellos.iter().find(|(id, hello)| hello.member(**id) != id.0) {
+            if let Some((id, _)) = hellos.iter().find(|(id, hello)| hello.member != id.0) {
                 return Err(format!(
                     "{id} has given up a damaged or outdated Raft log, and no other name server has a copy. To begin \
                      without it, stop all, remove the Raft log of each (controllerStorePath), and start them again. \
@@ -479,8 +479,8 @@ impl Consensus {
 
 fn members_in(hellos: &BTreeMap<ServerId, Hello>) -> BTreeMap<u64, ServerIdentity> {
     let members = hellos
-        .iter()
-        .map(|(slot, hello)| (hello.member(*slot), hello.server.clone()));
+        .values()
+        .map(|hello| (hello.member, hello.server.clone()));
     members.collect()
 }
 

@@ -64,9 +64,8 @@ pub(super) struct Hello {
     /// Whether its catalogs hold order configurations.
     #[serde(default)]
     pub(super) has_orders: bool,
-    /// Its Raft id. `None` from a name server that is too old.
-    #[serde(default)]
-    pub(super) member: Option<u64>,
+    /// Its Raft id.
+    pub(super) member: u64,
     /// Whether it is the leader, with the support of a majority.
     #[serde(default)]
     pub(super) leads: bool,
@@ -79,17 +78,11 @@ pub(super) struct Hello {
 }
 
 impl Hello {
-    /// The Raft id of the sender, which is in `slot`.
-    pub(super) fn member(&self, slot: ServerId) -> u64 {
-        self.member.unwrap_or(slot.0)
-    }
-
     /// The members of the sender's group, or `None` if the sender is not among them. That happens while a new member
     /// copies the log, because the log's older entries list the group without it.
-    pub(super) fn into_group(self, slot: ServerId) -> Option<BTreeMap<u64, ServerIdentity>> {
-        let member = self.member(slot);
+    pub(super) fn into_group(self) -> Option<BTreeMap<u64, ServerIdentity>> {
         self.members
-            .filter(|members| members.get(&member) == Some(&self.server))
+            .filter(|members| members.get(&self.member) == Some(&self.server))
     }
 }
 
@@ -192,16 +185,14 @@ impl Network {
     }
 
     pub(super) async fn hello(&self, to: ServerId) -> Result<Hello, PeerCallError> {
-        let hello: Hello = self
+        let answer: serde_json::Value = self
             .call(to, agree_request(to, None, step::HELLO), HELLO_TIMEOUT)
             .await?;
-        match hello.member {
-            Some(_) => Ok(hello),
-            None => Err(PeerCallError::Refused(release::too_old(
-                &to.to_string(),
-                release::BEFORE_0_1_5,
-            ))),
+        if answer.get("member").is_none() {
+            let refusal = release::too_old(&to.to_string(), release::BEFORE_0_1_5);
+            return Err(PeerCallError::Refused(refusal));
         }
+        serde_json::from_value(answer).map_err(|error| PeerCallError::Refused(error.to_string()))
     }
 
     async fn call<T: DeserializeOwned>(

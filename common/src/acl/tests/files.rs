@@ -47,7 +47,10 @@ fn files_that_are_wrong_are_refused_by_path_account_and_field_without_the_secret
         ("accounts: 5".to_owned(), "expected sequence"),
         (account("  topicPerms: {a: b}"), "expected sequence"),
         ("accounts: [".to_owned(), "unclosed bracket '[' at line 1"),
-        ("accounts:\n\t- accessKey: x".to_owned(), "not with tabs"),
+        (
+            "accounts:\n\t- accessKey: x".to_owned(),
+            "Line 2 is indented with a tab",
+        ),
     ] {
         let folder = tempdir().unwrap();
         let path = folder.path().join("plain_acl.yml");

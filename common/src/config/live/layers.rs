@@ -39,7 +39,7 @@ impl State {
                     .overlaid
                     .get(key.name)
                     .cloned()
-                    .unwrap_or_else(|| value_of(old, key.name)),
+                    .unwrap_or_else(|| old.value_of(key.name).unwrap_or_default()),
                 origin: self.explicit_keys.get(key.name).cloned(),
             });
             // The update also rewrites the configuration file, whose former value is then gone.
@@ -50,7 +50,7 @@ impl State {
                 )
             {
                 *hidden = Hidden {
-                    value: value_of(new, key.name),
+                    value: new.value_of(key.name).unwrap_or_default(),
                     origin: Some(Origin::RunTime),
                 };
             }
@@ -126,7 +126,7 @@ impl<T: Section> Config<T> {
     /// Counts a key as altered. `without` is the configuration without the altered keys.
     pub fn mark_altered(&self, key: &'static str, without: &Self) {
         let origin = without.state.lock().explicit_keys.get(key).cloned();
-        let value = value_of(&**without.get(), key);
+        let value = without.get().value_of(key).unwrap_or_default();
         let mut state = self.state.lock();
         state.altered.insert(key, Hidden { value, origin });
         state.explicit_keys.insert(key, Origin::RunTime);
@@ -204,17 +204,6 @@ impl<T: Section> Config<T> {
     }
 }
 
-/// The text of a key's value; empty if it has none.
-fn value_of<T: Section>(values: &T, name: &str) -> String {
-    let mut found = None;
-    values.show(&mut |key, value| {
-        if key.name == name {
-            found = value;
-        }
-    });
-    found.unwrap_or_default()
-}
-
 pub(super) fn save_altered<T: Section>(
     path: &Path,
     values: &T,
@@ -222,7 +211,7 @@ pub(super) fn save_altered<T: Section>(
 ) -> Result<(), AtomicFileError> {
     let mut text = ALTERED_HEADER.to_owned();
     for key in altered.keys() {
-        append_pair(&mut text, key, &value_of(values, key));
+        append_pair(&mut text, key, &values.value_of(key).unwrap_or_default());
     }
     // Only the owner may read it, because some keys are secret.
     atomic_file::write_private_with_backup(path, text.as_bytes())

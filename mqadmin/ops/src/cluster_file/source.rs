@@ -98,7 +98,7 @@ impl SourceFile {
         };
         serde_saphyr::from_str_with_options(&self.text, options).map_err(|error| {
             let line = error.location().map(|at| at.line());
-            let hint = self.syntax_hint().unwrap_or_default();
+            let hint = yaml::syntax_hint(&self.text).unwrap_or_default();
             let path = line.map(|line| self.outline.path_at(line));
             let key = path
                 .filter(|path| !path.is_empty())
@@ -117,22 +117,6 @@ impl SourceFile {
             Some(line) => format!("{}:{line}", self.path.display()),
             None => self.path.display().to_string(),
         }
-    }
-
-    /// Looks for common causes of syntax errors that the parser's message does not name.
-    fn syntax_hint(&self) -> Option<String> {
-        self.text
-            .lines()
-            .zip(1..)
-            .find_map(|(line, number): (&str, usize)| {
-                let cause = match line.trim_start_matches(' ') {
-                    line if line.starts_with('\t') => "is indented with a tab: use spaces",
-                    line if line.contains('\u{a0}') => "has a no-break space: use a plain one",
-                    line if line.starts_with("```") => "is a Markdown fence: remove it",
-                    _ => return None,
-                };
-                Some(format!(". Line {number} {cause}"))
-            })
     }
 
     pub(super) fn describe(&self, diagnostics: &[Diagnostic]) -> Vec<String> {
