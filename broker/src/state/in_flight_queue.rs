@@ -9,6 +9,9 @@ use std::ops::Range;
 
 use minimq_journal::{PendingRun, Step};
 
+/// Debug builds check a queue after each step, which reads all its runs. Larger queues would take quadratic time.
+const MAX_CHECKED_RUNS: usize = 32;
+
 /// The current status of the delivery that a consumer's receipt handle names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReceiptStatus {
@@ -163,6 +166,44 @@ impl InFlightQueue {
             }
             Step::End(offsets) => _ = self.remove_range(offsets),
         }
+        self.assert_states();
+    }
+
+    /// Checks in debug builds that each message is in one state: not yet taken, ended, due at some time, or held back
+    /// by its message group.
+    fn assert_states(&self) {
+        if !cfg!(debug_assertions) || self.runs.len() > MAX_CHECKED_RUNS {
+            return;
+        }
+        let (mut previous_end, mut pending, mut untried, mut due_count) = (i64::MIN, 0, 0, 0);
+        let mut message_groups = BTreeSet::new();
+        for (start, run) in self.runs() {
+            let len = i64::from(run.len);
+            assert!(
+                previous_end <= start && start + len <= self.cursor,
+                "the run at {start} overlaps another, or passes the cursor: {self:?}"
+            );
+            let is_ordered = run.group_hash != 0;
+            assert!(
+                len == 1 || len > 1 && !is_ordered,
+                "the run at {start} is empty, or has several ordered messages: {self:?}"
+            );
+            let is_first = !is_ordered || message_groups.insert(run.group_hash);
+            assert_eq!(
+                self.due.contains(&(run.due_ms, start)),
+                is_first,
+                "only the first run of a message group becomes due, at {start}: {self:?}"
+            );
+            previous_end = start + len;
+            pending += len;
+            untried += if run.attempts == 0 { len } else { 0 };
+            due_count += usize::from(is_first);
+        }
+        assert_eq!(
+            (self.pending_count, self.untried_count, self.due.len()),
+            (pending, untried, due_count),
+            "the counts differ from the runs: {self:?}"
+        );
     }
 
     /// The steps that rebuild this state.
@@ -222,7 +263,6 @@ impl InFlightQueue {
     }
 
     fn insert(&mut self, start: i64, run: PendingRun) {
-        debug_assert!(run.len == 1 || run.len > 1 && run.group_hash == 0);
         // Only the first message of a message group is in `due`, so a new first one displaces the previous one.
         if let Some(next) = self.successor_if_first(start, run.group_hash) {
             self.due.insert((run.due_ms, start));

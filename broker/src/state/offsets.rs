@@ -43,6 +43,22 @@ struct Content {
     unwritten: Offsets,
 }
 
+impl Content {
+    /// Checks a group's position in a queue after a change, in debug builds. An unwritten commit that differed from
+    /// the position would move the group at the next restart, or bring back a position that was deleted.
+    fn assert_position(&self, group: &str, topic: &str, queue_id: i32) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        let position = self.all.offset(group, topic, queue_id);
+        let unwritten = self.unwritten.offset(group, topic, queue_id);
+        assert!(
+            unwritten.is_none() || unwritten == position,
+            "{group} is at {position:?} in queue {queue_id} of {topic}, but the journal would get {unwritten:?}"
+        );
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Offsets {
     groups: HashMap<Arc<str>, HashMap<String, QueueOffsets>>,
@@ -203,6 +219,7 @@ impl OffsetTable {
         if stored != Some(offset) {
             content.all.set(group, topic, queue_id, offset);
             content.unwritten.set(group, topic, queue_id, offset);
+            content.assert_position(group, topic, queue_id);
             self.change_count.fetch_add(1, Ordering::Relaxed);
             warn_if_moved_back((group, topic, queue_id), stored.unwrap_or(offset), offset);
         }
@@ -214,7 +231,14 @@ impl OffsetTable {
     }
 
     pub(crate) fn take_unwritten(&self) -> Offsets {
-        std::mem::take(&mut self.content.write().unwritten)
+        let mut content = self.content.write();
+        if cfg!(debug_assertions) {
+            for (group, topic, queues) in content.unwritten.iter() {
+                (queues.keys())
+                    .for_each(|queue_id| content.assert_position(group, topic, *queue_id));
+            }
+        }
+        std::mem::take(&mut content.unwritten)
     }
 
     /// Puts back `commits` from `take_unwritten` that were not written. Commits made since then take precedence.
@@ -234,6 +258,7 @@ impl OffsetTable {
             for &(queue_id, offset) in queues {
                 content.all.set(group, topic, queue_id, offset);
                 content.unwritten.remove_queue(group, topic, queue_id);
+                content.assert_position(group, topic, queue_id);
             }
         });
     }
@@ -408,5 +433,15 @@ mod tests {
         table.remove("Deleted", None);
         let kept = table.with_slave_commits(log_end, std::mem::take);
         assert_eq!((kept.count(), kept.offset("G", "T", 0)), (1, Some(5)));
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic(expected = "G is at None in queue 0 of T, but the journal would get Some(5)")]
+    fn a_commit_that_outlives_its_position_does_not_reach_the_journal() {
+        let table = OffsetTable::default();
+        table.commit("G", "T", 0, 5);
+        table.content.write().all.remove_topic("T");
+        table.take_unwritten();
     }
 }

@@ -197,6 +197,20 @@ impl EpochsContent {
         self.epochs.retain(|epoch| epoch.is_reached_at(end));
     }
 
+    /// Checks the epochs after a change, in debug builds. Before it, `seen_before` was the newest known epoch.
+    fn assert_follows(&self, seen_before: i64) {
+        let (epochs, seen) = (&self.epochs, self.newest_seen);
+        debug_assert!(seen >= seen_before, "epoch {seen_before} is forgotten");
+        debug_assert!(
+            epochs.iter().all(|epoch| epoch.number <= seen),
+            "the newest known epoch is {seen}, but the log has {epochs:?}"
+        );
+        debug_assert!(
+            epochs.is_sorted_by_key(|epoch| epoch.start),
+            "epochs must follow each other in the log: {epochs:?}"
+        );
+    }
+
     /// `None` if the store has no such file.
     pub(crate) fn read(disk: &dyn Disk, root: &Path) -> Result<Option<Self>, StoreError> {
         let path = root.join(FILE_NAME);
@@ -386,12 +400,7 @@ impl Epochs {
         });
         let seen_before = new.newest_seen;
         change(&mut new);
-        debug_assert!(new.newest_seen >= seen_before, "no epoch is forgotten");
-        debug_assert!(
-            new.epochs.is_sorted_by_key(|epoch| epoch.start),
-            "epochs follow each other in the log: {:?}",
-            new.epochs
-        );
+        new.assert_follows(seen_before);
         new.boot_id.clone_from(&self.boot_id);
         let text = new.to_text();
         replace_file(&*self.disk, &self.path, text.as_bytes())?;

@@ -182,9 +182,10 @@ impl Sets {
 
     fn change(&mut self, name: &str, update: impl FnOnce(&mut BrokerSet)) {
         if let Some(set) = self.0.get_mut(name) {
+            let before = (set.epoch, set.master);
             update(set);
             set.version += 1;
-            debug_assert_eq!(set.check_in_sync(set.master, &set.in_sync), Ok(()));
+            set.assert_follows(before);
         }
     }
 }
@@ -212,6 +213,15 @@ impl BrokerSet {
             Some(master) if are_all_members && in_sync.contains(&master) => Ok(()),
             _ => Err(Void::NotInSync),
         }
+    }
+
+    /// Checks the set after a change of its master or its in-sync set, in debug builds.
+    fn assert_follows(&self, (epoch_before, master_before): (i64, Option<i64>)) {
+        debug_assert_eq!(self.check_in_sync(self.master, &self.in_sync), Ok(()));
+        debug_assert!(
+            self.epoch > epoch_before || (self.epoch, self.master) == (epoch_before, master_before),
+            "an epoch has one master, but {master_before:?} had epoch {epoch_before}, and now there is {self:?}"
+        );
     }
 
     fn put_member(&mut self, id: i64, member: Member) {

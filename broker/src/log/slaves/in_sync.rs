@@ -273,6 +273,7 @@ impl InSync {
     }
 
     pub(crate) fn update(&mut self, inputs: &SyncInputs) {
+        let confirmed_before = self.confirmed;
         // While the master is alone, consumers may read its whole log. Confirm all of it before a slave starts to
         // count, so that the confirmed offset is never below what they have read.
         if self.confirmed_limit(inputs.min_in_sync).is_none() {
@@ -289,7 +290,35 @@ impl InSync {
             let min_acked = self.counting_slaves().map(|slave| slave.end).min();
             self.confirm(min_acked.unwrap_or(inputs.end));
         }
-        debug_assert!(self.confirmed <= inputs.end, "only the log is confirmed");
+        self.assert_confirmed(confirmed_before, inputs);
+    }
+
+    /// Checks in debug builds that the confirmed offset may have moved from `before` to its present value.
+    fn assert_confirmed(&self, before: i64, inputs: &SyncInputs) {
+        debug_assert!(
+            [before, self.confirmed, inputs.end].is_sorted(),
+            "{before} was confirmed, and the log ends at {}: {self:?}",
+            inputs.end
+        );
+        if self.confirmed == before {
+            return;
+        }
+        let holders = || {
+            let slaves = self
+                .slaves
+                .iter()
+                .filter(|slave| slave.end >= self.confirmed);
+            slaves.map(|slave| slave.member.broker_id)
+        };
+        debug_assert!(
+            (self.electable_slaves()).all(|id| holders().any(|holder| holder == id)),
+            "a slave that may be elected lacks a confirmed record: {self:?}"
+        );
+        debug_assert!(
+            holders().count() + 1 >= inputs.min_in_sync,
+            "a confirmed record has fewer than {} copies: {self:?}",
+            inputs.min_in_sync
+        );
     }
 
     fn choose_slaves(&mut self, inputs: &SyncInputs) {

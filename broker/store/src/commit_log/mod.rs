@@ -411,11 +411,14 @@ impl CommitLog {
     /// Makes everything below `end` visible to readers. The caller must first publish these bytes in the file's memory
     /// mapping (`RegionWriter::publish`).
     pub(crate) fn publish(&self, end: i64, last_store_timestamp: i64) {
-        debug_assert!(end >= self.published.load(Ordering::Relaxed));
+        debug_assert!(
+            end >= self.published.load(Ordering::Relaxed),
+            "the log only grows"
+        );
         self.last_store_timestamp
             .store(last_store_timestamp, Ordering::Release);
         self.published.store(end, Ordering::Release);
-        self.assert_order();
+        self.assert_order(None);
     }
 
     pub(crate) fn set_flushed(&self, end: i64) {
@@ -437,7 +440,7 @@ impl CommitLog {
             average + (bytes - average) / AVERAGED_FLUSHES,
             Ordering::Relaxed,
         );
-        self.assert_order();
+        self.assert_order(None);
         self.notify_if_limit_passes(old_end);
     }
 
@@ -449,22 +452,25 @@ impl CommitLog {
         self.average_flush_bytes.load(Ordering::Relaxed)
     }
 
-    /// Checks in debug builds that none of the other offsets exceeds `published`. All values only grow, so `published`
-    /// must be read last.
-    fn assert_order(&self) {
-        if cfg!(debug_assertions) {
-            let min = self.min_offset().get();
-            let hot = self.hot_from.load(Ordering::Acquire);
-            let dispatch = self.dispatch_limit().get();
-            let flushed = self.flushed.load(Ordering::Acquire);
-            let published = self.published.load(Ordering::Acquire);
-            debug_assert!(
-                min <= published
-                    && hot <= published
-                    && dispatch <= published
-                    && flushed <= published
-            );
+    /// Checks the order of the log's offsets in debug builds. The dispatcher gives the offset up to which it has
+    /// `dispatched`. All offsets only grow, so the lower one of each pair is read first.
+    pub(crate) fn assert_order(&self, dispatched: Option<PhysicalOffset>) {
+        if !cfg!(debug_assertions) {
+            return;
         }
+        let min = self.min_offset();
+        let hot = PhysicalOffset(self.hot_from.load(Ordering::Acquire));
+        let flushed = self.flushed_offset();
+        let appended = self.max_offset();
+        assert!(
+            min.max(hot).max(flushed) <= appended,
+            "the log ends at {appended:?}, before its start {min:?}, hot window {hot:?} or flushed offset {flushed:?}"
+        );
+        let readable = if self.sync_flush { flushed } else { appended };
+        assert!(
+            dispatched <= Some(readable),
+            "{dispatched:?} is dispatched, but consumers may read only up to {readable:?}"
+        );
     }
 
     /// Sets the first offset of an empty log, for a slave that starts in the middle of its master's log.

@@ -279,6 +279,7 @@ impl ConsumeQueue {
             self.hidden_below.store(queue_offset + 1, Ordering::Release);
         }
         self.append_to_tail(&mut writer, &entry);
+        self.assert_bounds(&writer);
         Ok(Pushed::Added)
     }
 
@@ -695,6 +696,27 @@ impl ConsumeQueue {
         self.hidden_below.fetch_min(next, Ordering::AcqRel);
         self.flushed.fetch_min(next, Ordering::AcqRel);
         self.max.store(next, Ordering::Release);
+        self.assert_bounds(writer);
+    }
+
+    /// Checks the order of the queue's offsets in debug builds. They change only while `writer` is locked.
+    pub(super) fn assert_bounds(&self, writer: &Writer) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        let (topic, id) = (&self.topic, self.queue_id);
+        let (min, max) = (self.stored_min(), self.max_offset());
+        let (flushed, in_memory) = (self.flushed.load(Ordering::Acquire), self.in_memory_from());
+        let (written, next) = (writer.written, writer.next);
+        assert!(
+            [0, min, max].is_sorted() && flushed <= max,
+            "queue {id} of {topic} has the offsets {min}..{max}, and is flushed below {flushed}"
+        );
+        assert!(
+            [in_memory, written, next, max].is_sorted(),
+            "queue {id} of {topic} ends at {max}, but is in memory from {in_memory}, written below {written}, and goes \
+             on at {next}"
+        );
     }
 
     pub(super) fn is_deleted(&self) -> bool {

@@ -399,6 +399,7 @@ impl ConsumeQueue {
         if writer.generation == generation {
             self.min.fetch_max(queue_offset, Ordering::AcqRel);
             self.min_log_offset.store(log_min, Ordering::Release);
+            self.assert_bounds(&writer);
         }
         Ok(())
     }

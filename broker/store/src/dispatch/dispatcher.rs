@@ -399,10 +399,8 @@ impl Dispatcher {
 
     /// `timestamp` is the store time of the batch's last record, or 0 if it had none.
     fn advance(&self, from: i64, to: i64, timestamp: i64, messages: u64) {
-        debug_assert!(
-            from <= to && to <= self.log.max_offset().get(),
-            "dispatch follows the log"
-        );
+        debug_assert!(from <= to, "the dispatcher only moves forward");
+        self.log.assert_order(Some(PhysicalOffset(to)));
         if timestamp != 0 {
             self.store_timestamp.store(timestamp, Ordering::Release);
         }
