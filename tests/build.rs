@@ -16,15 +16,13 @@ fn the_changelog_begins_with_this_version() {
 fn the_release_profile_optimises_all_our_crates() {
     let manifest = include_str!("../Cargo.toml");
     let (_, profiles) = manifest.split_once("[profile.release]").unwrap();
-    let exceptions: Vec<_> = profiles
-        .lines()
-        .filter(|line| line.contains(".opt-level"))
-        .collect();
-    assert!(exceptions.len() <= 12, "{exceptions:?}");
-    assert!(
-        !exceptions.iter().any(|line| line.starts_with("minimq")),
-        "{exceptions:?}"
-    );
+    // Without a key, cargo optimises fully. So each key must be that of one dependency.
+    for line in profiles.lines().filter(|line| line.contains("opt-level")) {
+        let package = line.split_once(".opt-level").map(|(package, _)| package);
+        let is_dependency =
+            |package: &str| !package.starts_with("minimq") && !package.contains('*');
+        assert!(package.is_some_and(is_dependency), "{line}");
+    }
 }
 
 #[test]

@@ -40,10 +40,8 @@ impl Masks {
     pub(crate) fn loose(&self, text: &str) -> String {
         let mut out = String::new();
         for line in self.steady(text).lines() {
-            let line = ["DISK HIGH", "DISK FULL"]
-                .iter()
-                .fold(line.to_owned(), |line, health| line.replace(health, "OK"));
-            out.push_str(&without_figures(&line));
+            // This one warning depends on how full the machine's disk is, and changes nothing that a broker does.
+            out.push_str(&without_figures(&line.replace("DISK HIGH", "OK")));
             out.push('\n');
         }
         out
@@ -143,4 +141,5 @@ fn changing_parts_are_replaced_and_the_rest_is_kept() {
         masks.loose("V4_9_8   12.5   DISK HIGH   1.5 GiB  broker-1"),
         "V4_9_8  N  OK  N B  broker-1\n"
     );
+    assert_eq!(masks.loose("12.5   DISK FULL"), "N  DISK FULL\n");
 }

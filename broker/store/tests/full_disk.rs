@@ -250,7 +250,7 @@ fn a_flush_brings_all_messages_to_the_device() {
 fn the_scrub_finds_damage_that_the_page_cache_hides_and_the_cache_repairs_it() {
     const BODY: &str = "amount=1000";
     if minimq_common::system::is_portable() {
-        return;
+        return minimq_testkit::skip("the portable calls cannot read past the page cache");
     }
     let folder = tempfile::tempdir().unwrap();
     let image = folder.path().join("image");
@@ -399,7 +399,7 @@ fn a_member_saves_new_epochs_on_a_disk_that_another_program_keeps_full() {
         return minimq_testkit::skip("no right to mount a tmpfs");
     };
     if minimq_common::system::is_portable() {
-        return;
+        return minimq_testkit::skip("the portable calls reserve no room for a file");
     }
     let store = Store::open(&config(&mount.path().join("store")), |_| {}).unwrap();
     let mut other_program = std::fs::File::create(mount.path().join("backup")).unwrap();

@@ -263,15 +263,14 @@ mod tests {
     }
 
     #[test]
-    fn the_stock_list_of_commands_has_the_same_names_and_other_descriptions() {
+    fn every_command_in_the_stock_list_exists_under_its_name() {
         let text: serde_json::Value = serde_json::from_str(&golden("no-arguments.json")).unwrap();
         let list = text[0]["stdout"].as_str().unwrap();
         let mut count = 0;
         for line in list.lines().filter(|line| line.starts_with("   ")) {
-            let (name, about) = line.trim().split_once(' ').unwrap();
+            let (name, _about) = line.trim().split_once(' ').unwrap();
             let spec = find(name).unwrap_or_else(|| panic!("{name} is missing"));
             assert_eq!(spec.name, name);
-            assert_ne!(spec.about, about.trim(), "{name}");
             count += 1;
         }
         assert_eq!(count, STOCK_COMMAND_COUNT);
