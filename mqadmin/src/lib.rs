@@ -56,4 +56,4 @@ mod transaction;
 mod user;
 mod views;
 
-pub use cli::run::run;
+pub use cli::run::{run, run_captured};

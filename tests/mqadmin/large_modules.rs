@@ -6,7 +6,7 @@ use serde_json::json;
 use super::deployed_filters::DIVISIBLE;
 use super::filter_scene::{A, Scene};
 use super::filters::modulo;
-use super::support::{WAIT, exit, finish};
+use super::support::{WAIT, bare, exit, finish};
 
 /// A module in binary form that keeps every message. A custom section of zeros, which costs no time to compile, gives
 /// it its size.
@@ -73,10 +73,12 @@ fn a_new_go_project_is_tested_built_and_deployed() {
     let (scene, _server) = Scene::with_filter_server(crate::cluster_builder(), []);
     let lab = &scene.lab;
     let project = scene.folder.path().join("orders");
-    let made = lab.ok(&format!("filter new {} --template go", project.display()));
+    let made = bare(&format!("filter new {} --template go", project.display()));
+    assert_eq!((made.status, made.err.as_str()), (0, ""), "{made:?}");
     // `filter test` would compile the module a second time.
     let mut script = Vec::from_iter(
-        made.lines()
+        made.out
+            .lines()
             .filter(|line| line.starts_with("  ") && !line.contains("mqadmin")),
     );
     script.extend([

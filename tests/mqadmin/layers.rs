@@ -5,6 +5,7 @@ use minimq_testkit::layers::{Order, SourceTree};
 const TOOL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/mqadmin");
 
 const OPS: &[&str] = &[
+    "process",
     "wording",
     "failure/cause",
     "failure/plain",

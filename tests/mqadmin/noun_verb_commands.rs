@@ -43,6 +43,8 @@ fn the_help_fits_one_screen_and_a_wrong_guess_is_answered() {
         ("topic add-partitions T", "queues (partitions)"),
         ("pub T hello", "Did you mean topic produce?"),
         ("lag", "Did you mean group list?"),
+        ("findMessages -t T", "Did you mean topic search?"),
+        ("broker alter broker-a", "|--unset"),
         ("topics -n mq:9876", "`mqadmin topic` needs a verb."),
         ("topci list", "Did you mean topic list?"),
         ("groups lst", "Did you mean group list?"),

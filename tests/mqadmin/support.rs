@@ -123,9 +123,18 @@ impl Lab {
         self.cluster.brokers().get(index).unwrap()
     }
 
-    /// Runs the tool with these arguments and this cluster's name server.
+    /// Runs the tool with these arguments and this cluster's name server, in the test's process. The snapshots run
+    /// each command as a program.
     pub(crate) fn run(&self, words: &[&str]) -> Run {
-        finish(tool().args(words).args(["-n", self.name_server()]))
+        let name_server = ["-n", self.name_server()];
+        let words = words.iter().chain(&name_server);
+        let (status, captured) =
+            minimq_mqadmin::run_captured(&Vec::from_iter(words.map(|word| (*word).to_owned())));
+        Run {
+            status: status.into(),
+            out: String::from_utf8(captured.output).unwrap(),
+            err: captured.error,
+        }
     }
 
     /// The same for a command line, which is split at spaces.

@@ -3,7 +3,7 @@
 use minimq::Role;
 use minimq_testkit::ports;
 
-use super::support::{Lab, WAIT, commit, exit, runtime};
+use super::support::{Lab, Run, WAIT, commit, exit, finish, runtime, tool};
 
 /// Commands that need the master of each set.
 const FOR_MASTERS: &[&str] = &[
@@ -81,6 +81,15 @@ fn stop_second_master(lab: &Lab) {
     });
 }
 
+/// A client in the test's process would reach a broker of the lab at whatever address it has registered.
+fn run_program(lab: &Lab, line: &str) -> Run {
+    finish(
+        tool()
+            .args(line.split_whitespace())
+            .args(["-n", lab.name_server()]),
+    )
+}
+
 fn assert_all_name_the_second_set(lab: &Lab, lines: &[&str]) {
     let folder = tempfile::tempdir().unwrap();
     let wrong: Vec<_> = lines
@@ -88,7 +97,10 @@ fn assert_all_name_the_second_set(lab: &Lab, lines: &[&str]) {
         .map(|line| {
             (
                 line,
-                lab.line(&line.replace("FOLDER", folder.path().to_str().unwrap())),
+                run_program(
+                    lab,
+                    &line.replace("FOLDER", folder.path().to_str().unwrap()),
+                ),
             )
         })
         .filter(|(_, run)| {
@@ -124,14 +136,14 @@ fn a_set_whose_master_does_not_answer_is_named() {
         "{run:?}"
     );
     WAIT.until("the new port in the routes", || {
-        lab.line("clusterList").status == exit::INCOMPLETE
+        run_program(&lab, "clusterList").status == exit::INCOMPLETE
     });
     assert_all_name_the_second_set(&lab, FOR_MASTERS);
     assert_all_name_the_second_set(&lab, FOR_MEMBERS);
     let (_, undo) = run.err.split_once("To undo this: mqadmin ").unwrap();
     lab.ok(undo);
     WAIT.until("the old port in the routes", || {
-        lab.line("clusterList").status == 0
+        run_program(&lab, "clusterList").status == 0
     });
 }
 

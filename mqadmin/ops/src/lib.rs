@@ -15,6 +15,7 @@
 //! | `output` | reports, tables and formatting |
 //! | `failure` | errors, their advice and their exit statuses |
 //! | `wording` | plain words, and those of RocketMQ's tool |
+//! | `process` | standard streams and variables |
 //!
 //! # Terms
 //!
@@ -91,6 +92,7 @@ pub mod filter_module;
 pub mod operations;
 pub mod options;
 pub mod output;
+pub mod process;
 pub mod queries;
 pub mod setup;
 pub mod wording;

@@ -3,10 +3,12 @@
 //!
 //! A table that a verb shares with a stock command is declared with the stock headings, which begin with `#`.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::cell::Cell;
 
-/// The wording is global, like the standard output that it applies to.
-static IS_STOCK: AtomicBool = AtomicBool::new(false);
+thread_local! {
+    /// A command runs on one thread, and all its output has one wording.
+    static IS_STOCK: Cell<bool> = const { Cell::new(false) };
+}
 
 /// Each plain heading, with the declared headings that it replaces. A heading that is not listed only loses its `#`.
 const HEADINGS: &[(&str, &[&str])] = &[
@@ -59,11 +61,11 @@ pub const PERMISSIONS: &[(&str, i32)] = &[("read-write", 6), ("read-only", 4), (
 
 /// Called before a stock command runs.
 pub fn use_stock_wording() {
-    IS_STOCK.store(true, Ordering::Relaxed);
+    IS_STOCK.set(true);
 }
 
 pub fn is_plain() -> bool {
-    !IS_STOCK.load(Ordering::Relaxed)
+    !IS_STOCK.get()
 }
 
 pub fn heading(declared: &str) -> &str {

@@ -18,6 +18,7 @@ use minimq_ops::failure::Failure;
 use minimq_ops::options::times::Moment;
 use minimq_ops::options::values::refuse_without;
 use minimq_ops::output::report::warn;
+use minimq_ops::process;
 
 use self::encryption::Passphrase;
 use crate::message::files::read_whole;
@@ -99,7 +100,7 @@ fn read_passphrase(args: &UsersArgs) -> Result<Option<Passphrase>, Failure> {
     }
     let text = match &args.passphrase_file {
         Some(path) => read_passphrase_file(path)?,
-        None => std::env::var(PASSPHRASE_VARIABLE).map_err(|_| {
+        None => process::variable(PASSPHRASE_VARIABLE).ok_or_else(|| {
             Failure::Usage(format!(
                 "--users needs a passphrase: set {PASSPHRASE_VARIABLE}, or give --passphrase-file"
             ))

@@ -74,11 +74,12 @@ struct DescribeArgs {
 }
 
 #[derive(Args)]
+#[command(group = clap::ArgGroup::new("change").args(["set", "unset"]).required(true))]
 struct AlterArgs {
     #[command(flatten)]
     broker: BrokerArgs,
     /// KEY=VALUE; may be repeated
-    #[arg(long, required_unless_present = "unset", conflicts_with = "unset")]
+    #[arg(long)]
     set: Vec<Setting>,
     /// Ends a change of this command, so that the cluster's or the broker's own value counts; may be repeated
     #[arg(long, value_name = "KEY")]

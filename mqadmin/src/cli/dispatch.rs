@@ -1,13 +1,12 @@
 //! Resolves a command line to a command: a flat one, or a noun with a verb.
 
-use std::io::IsTerminal;
-
 use clap::Command;
 
 use super::command_list::{find, is_stock, verbs};
 use crate::cli::nouns::noun_named;
 use crate::syntax::command::{CommandSpec, Mode, is_command_specific};
 use crate::syntax::noun::Noun;
+use minimq_ops::process::{self, Stream};
 
 /// Groups of words that select the same verb, including the words that other tools use.
 pub(crate) const SYNONYMS: &[&[&str]] = &[
@@ -48,7 +47,7 @@ impl Invocation<'_> {
         let parser = self.spec.to_clap_as(&self.name);
         // The shared options stay visible in two cases. Scripts written for RocketMQ expect them in the help of stock
         // commands, and `context add` (`SavesCredentials`) exists to save them.
-        let is_for_script = self.is_stock() && !std::io::stdout().is_terminal();
+        let is_for_script = self.is_stock() && !process::is_terminal(Stream::Output);
         if is_for_script || self.spec.run.mode() == Mode::SavesCredentials {
             return parser;
         }

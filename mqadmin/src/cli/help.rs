@@ -1,12 +1,11 @@
 //! The help texts that list `mqadmin`'s commands, and "did you mean" suggestions for unknown commands and options.
 
-use std::io::IsTerminal;
-
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Command};
 use minimq_common::similar::most_similar;
 use minimq_ops::failure::Failure;
 use minimq_ops::options::common_args::CommonArgs;
+use minimq_ops::process::{self, Stream};
 
 use super::command_list::{families, similar_flat_command, verb_for, verbs};
 use super::dispatch::{SYNONYMS, verb_of};
@@ -221,13 +220,15 @@ pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
             .and_then(|word| first_command_with_verb(word))
     };
     let first_as_inexact_verb = || NOUNS.iter().find_map(|noun| suggest_verb(noun, first_word));
-    // Both are synonyms of each noun's `describe`, but alone they ask about the whole cluster.
-    let overview = match first_word {
+    let by_meaning = match first_word {
+        // Both are synonyms of each noun's `describe`, but alone they ask about the whole cluster.
         "status" => Some("cluster describe"),
         "lag" => Some("group list"),
+        // Its nearest spelling is `sendMessage`, which would store a message instead of looking for one.
+        "findMessage" | "findMessages" => Some("topic search"),
         _ => None,
     };
-    let suggestion = overview
+    let suggestion = by_meaning
         .map(str::to_owned)
         .or_else(|| first_command_with_verb(first_word))
         .or_else(|| verb_in_one_word(first_word))
@@ -251,7 +252,7 @@ pub(crate) fn unknown_command_lines(words: &[String]) -> Vec<String> {
 
 /// If standard error is not a terminal, uses the sentence of RocketMQ's `mqadmin`, which scripts expect.
 fn no_such_command(typed: &str) -> String {
-    if std::io::stderr().is_terminal() {
+    if process::is_terminal(Stream::Error) {
         format!("Unknown command \"{typed}\".")
     } else {
         format!("The sub command {typed} not exist.")

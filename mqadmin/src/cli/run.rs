@@ -1,7 +1,6 @@
 //! The entry point of `mqadmin`, from the arguments to the exit status.
 
 use std::convert::Infallible;
-use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, FromArgMatches};
@@ -13,6 +12,7 @@ use minimq_ops::options::common_args::CommonArgs;
 use minimq_ops::options::confirmation;
 use minimq_ops::output::dry_run;
 use minimq_ops::output::report::{Report, print, warn};
+use minimq_ops::process::{self, Captured, Stream};
 use minimq_ops::wording;
 
 use super::dispatch::{Invocation, resolve};
@@ -36,10 +36,16 @@ pub fn run(arguments: impl IntoIterator<Item = String>) -> ExitCode {
     ExitCode::from(main(&arguments))
 }
 
+/// Runs `mqadmin` inside this process, which saves tests the start of a program. `arguments` lack the program's name.
+/// The command has no input, terminal or environment variables, and its times are in UTC.
+pub fn run_captured(arguments: &[String]) -> (u8, Captured) {
+    process::capture(|| main(arguments))
+}
+
 fn main(arguments: &[String]) -> u8 {
     let words = Vec::from_iter(arguments.iter().map(String::as_str));
     match words[..] {
-        [] if std::io::stdout().is_terminal() => print_and_succeed(&help::overview()),
+        [] if process::is_terminal(Stream::Output) => print_and_succeed(&help::overview()),
         // Scripts get the list of flat commands, as from RocketMQ's `mqadmin`.
         [] | ["help"] => print_and_succeed(&help::flat_commands()),
         ["-h" | "--help"] => print_and_succeed(&help::overview()),
@@ -106,6 +112,9 @@ fn handle_missing_command(words: &[String]) -> u8 {
 
 fn help_for(words: &[String]) -> u8 {
     match resolve(&[words, &["--help".to_owned()]].concat()) {
+        Some(call) if process::is_captured() => {
+            print_and_succeed(&call.parser().render_help().to_string())
+        }
         Some(call) => {
             let _ = call.parser().print_help();
             0
@@ -191,7 +200,11 @@ fn report_outcome(name: &str, outcome: Outcome) -> u8 {
             }
         }
         Err(Failure::Syntax(error)) => {
-            let _ = error.print();
+            match (process::is_captured(), error.use_stderr()) {
+                (false, _) => _ = error.print(),
+                (true, false) => _ = print(&error.to_string()),
+                (true, true) => process::write_error(&error.to_string()),
+            }
             // clap also returns `--help` as an error. The help goes to standard output, and its exit status is 0.
             u8::from(error.use_stderr())
         }

@@ -11,6 +11,7 @@ use minimq_ops::options::values::{rounds, seconds, within};
 use minimq_ops::output::columns::{Cell, Column, formatted_cell, json_rows, plain_cell};
 use minimq_ops::output::report::{Colour, OutputFormat, Report};
 use minimq_ops::output::text;
+use minimq_ops::process::{self, Stream};
 use minimq_ops::queries::brokers::{first_rate, version};
 use minimq_ops::queries::cluster::{ClusterState, Layout, NameServer};
 use minimq_ops::queries::diagnosis::server_findings;
@@ -282,8 +283,7 @@ async fn top(cx: &Context, args: &TopArgs) -> Outcome {
     if args.once {
         return top_screen(cx, args).await;
     }
-    let is_interactive =
-        cx.form == OutputFormat::Text && std::io::IsTerminal::is_terminal(&std::io::stdout());
+    let is_interactive = cx.form == OutputFormat::Text && process::is_terminal(Stream::Output);
     let rounds = repeat(cx, Some(args.interval), args.times, || async move {
         let report = top_screen(cx, args).await?;
         if is_interactive {

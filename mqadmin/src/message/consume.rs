@@ -1,15 +1,13 @@
 //! `mqadmin topic consume`: copies the messages of a topic to a file or to standard output. With `-g` it consumes as that
 //! group and commits its offsets; otherwise it only reads the queues.
 
-use std::io::{IsTerminal, Write};
-use std::mem::ManuallyDrop;
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use minimq_client::admin::Expression;
 use minimq_client::{Delivery, Error, Filter, PullConsumer, RefusalKind};
 use minimq_common::escape::escape_line;
-use minimq_common::shutdown::Shutdown;
 use minimq_ops::connection::context::Context;
 use minimq_ops::failure::{Failure, cannot};
 use minimq_ops::options::period::Period;
@@ -17,6 +15,7 @@ use minimq_ops::options::values::{integer, refuse_without, seconds, variant};
 use minimq_ops::output::pipe::{is_reader_gone, wait_until_read};
 use minimq_ops::output::report::{OutputFormat, Report, print_bytes, warn};
 use minimq_ops::output::text;
+use minimq_ops::process::{self, Stream};
 use minimq_ops::queries::selection::{Content, Selection};
 use minimq_ops::wording;
 use minimq_protocol::{name, perm};
@@ -134,7 +133,7 @@ impl<'g> Output<'g> {
 
     fn write(&mut self, message: &Delivery) -> Result<(), Failure> {
         // Control characters are escaped, except in raw bodies that go to a file or a pipe.
-        let is_on_terminal = || self.path.is_none() && std::io::stdout().is_terminal();
+        let is_on_terminal = || self.path.is_none() && process::is_terminal(Stream::Output);
         let escaped = |line: &str| escape_line(line).into_owned().into_bytes();
         let with_body = true;
         let mut bytes = match self.message_format {
@@ -407,17 +406,6 @@ async fn consume_as_group(
     Ok(output.finish()?.with_failures(failing))
 }
 
-/// Listens on another thread, because this one may be blocked by a full pipe, and a second signal must end the process.
-fn listen_for_signals() -> std::io::Result<Shutdown> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    // It has to run until the process ends: the signals never get their default action back.
-    let runtime = ManuallyDrop::new(builder.worker_threads(1).enable_io().build()?);
-    let _entered = runtime.enter();
-    let shutdown = Shutdown::new();
-    shutdown.on_signals()?;
-    Ok(shutdown)
-}
-
 async fn copy_until_idle(
     consumer: &PullConsumer,
     topic: &str,
@@ -425,8 +413,8 @@ async fn copy_until_idle(
     output: &mut Output<'_>,
     idle: Duration,
 ) -> Result<(), Failure> {
-    let shutdown =
-        listen_for_signals().map_err(|error| Failure::io("cannot listen for signals", error))?;
+    let shutdown = process::listen_for_signals()
+        .map_err(|error| Failure::io("cannot listen for signals", error))?;
     let wants_no_more = |output: &Output<'_>| output.has_reached_max() || shutdown.is_requested();
     let mut last_activity = Instant::now();
     let (mut committed_at, mut committed_count) = (Instant::now(), 0);

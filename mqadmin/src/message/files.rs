@@ -6,6 +6,7 @@ use minimq_client::Message;
 use minimq_common::user_text;
 use minimq_ops::failure::{Failure, cannot};
 use minimq_ops::output::text;
+use minimq_ops::process;
 use minimq_protocol::filter::verdicts::FILTER_FAILED_AT;
 use minimq_protocol::message::crc::body_crc;
 use minimq_protocol::message::dedup::{DEDUP_ID, DEDUP_MARK, id_hash};
@@ -62,7 +63,7 @@ pub(crate) fn is_reserved(name: &str) -> bool {
 /// `-` means standard input.
 fn open(path: &str) -> Result<Box<dyn Read>, Failure> {
     if path == "-" {
-        return Ok(Box::new(std::io::stdin()));
+        return Ok(process::standard_input());
     }
     let file = std::fs::File::open(path).map_err(cannot("read", path))?;
     Ok(Box::new(file))

@@ -2,21 +2,19 @@
 //! benchmark.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
-use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use indicatif::ProgressBar;
 use minimq_client::Error;
-use minimq_common::shutdown::Shutdown;
 use minimq_ops::connection::context::Context;
 use minimq_ops::failure::Failure;
 use minimq_ops::operations::sending::{PRODUCER_GROUP, Stored, chosen_queue};
 use minimq_ops::options::values::{FreeText, integer, refuse_without, variant, within};
 use minimq_ops::output::report::{Report, warn};
 use minimq_ops::output::{terminal, text};
+use minimq_ops::process::{self, Stream};
 use minimq_ops::queries::brokers::config;
 use minimq_protocol::message::dedup::DEDUP_ID;
 use minimq_protocol::message::properties::name::SHARDING_KEY;
@@ -124,9 +122,9 @@ fn random_text(len: usize) -> String {
 fn progress_bar(source: &Source) -> ProgressBar {
     let is_useful = match source {
         Source::Arguments { bodies, count } => *count > bodies.len(),
-        Source::File { path, .. } => path != "-" || !std::io::stdin().is_terminal(),
+        Source::File { path, .. } => path != "-" || !process::is_terminal(Stream::Input),
     };
-    if !is_useful || !std::io::stderr().is_terminal() {
+    if !is_useful || !process::is_terminal(Stream::Error) {
         return ProgressBar::hidden();
     }
     let Some(count) = source.count() else {
@@ -307,7 +305,7 @@ async fn send(cx: &Context, args: &SendArgs) -> Outcome {
              removes it"
         );
         // Show the notice only on a terminal: some scripts treat any text on standard error as a failure.
-        let notice = std::io::stderr().is_terminal().then_some(notice);
+        let notice = process::is_terminal(Stream::Error).then_some(notice);
         report = report
             .with_field("created", true.into())
             .with_warnings(notice);
@@ -336,9 +334,7 @@ pub(crate) async fn send_all(
     mut sender: TopicSender<'_>,
     bar: &ProgressBar,
 ) -> Result<SendSummary, Failure> {
-    let shutdown = Shutdown::new();
-    shutdown
-        .on_signals()
+    let shutdown = process::listen_for_signals()
         .map_err(|error| Failure::io("cannot listen for signals", error))?;
     let mut summary = SendSummary::default();
     loop {
@@ -362,11 +358,7 @@ pub(crate) async fn send_all(
             }
         }
         let had_failed = summary.failed > 0;
-        let topics = Vec::from_iter(chunk.iter().map(|(message, _)| message.topic().to_owned()));
-        for (outcome, topic) in sender.send(chunk).await?.into_iter().zip(topics) {
-            if !matches!(outcome, Some(Ok(_))) {
-                summary.failed_topics.insert(topic);
-            }
+        for outcome in sender.send(chunk).await? {
             summary.record(outcome);
         }
         bar.set_position(summary.sent);
@@ -383,7 +375,6 @@ pub(crate) async fn send_all(
 #[derive(Default)]
 pub(crate) struct SendSummary {
     pub(crate) sent: u64,
-    pub(crate) failed_topics: BTreeSet<String>,
     duplicates: u64,
     /// Messages that the master has stored, but whose flush or replication was not confirmed.
     unconfirmed: u64,

@@ -12,6 +12,7 @@ use minimq_ops::failure::Failure;
 use minimq_ops::options::values::{List, OrEmpty};
 use minimq_ops::output::columns::{formatted_cell, plain_cell};
 use minimq_ops::output::report::Report;
+use minimq_ops::process;
 use minimq_ops::queries::replication::absent_members;
 use minimq_protocol::body::PlainAccessConfig;
 use serde_json::{Value, json};
@@ -109,7 +110,7 @@ pub(super) fn read_secret(text: &str) -> Result<String, Failure> {
         return Ok(text.to_owned());
     }
     let mut line = String::new();
-    user_text::reader(std::io::stdin())
+    user_text::reader(process::standard_input())
         .and_then(|mut input| input.read_line(&mut line))
         .map_err(|error| Failure::io("cannot read the secret", error))?;
     match line.trim() {

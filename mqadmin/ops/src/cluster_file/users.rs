@@ -11,6 +11,7 @@ use super::plan::{Plan, Request};
 use super::state::SetState;
 use crate::connection::context::Context;
 use crate::operations::topics::prefixed_changes;
+use crate::process;
 use crate::queries::settings::{Settings, policy_type, settings_from_attributes, user_settings};
 
 pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str, entry: &User) {
@@ -22,7 +23,7 @@ pub(super) fn plan(cx: &Context, plan: &mut Plan, sets: &[SetState], name: &str,
     }
     let set_with_user = sets.iter().find(|set| set.access.users.contains_key(name));
     let password_variable = entry.password_variable.as_ref();
-    let password = password_variable.and_then(|variable| std::env::var(variable).ok());
+    let password = password_variable.and_then(|variable| process::variable(variable));
     if let Some(variable) = password_variable.filter(|_| password.is_none()) {
         cx.reach.warn(format!(
             "{variable} is not set, so user {name} keeps its password"

@@ -2,7 +2,6 @@
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
-use std::io::IsTerminal;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -20,6 +19,7 @@ use super::topology::Topology;
 use crate::failure::Failure;
 use crate::options::common_args::CommonArgs;
 use crate::output::report::{OutputFormat, Report};
+use crate::process::{self, Stream};
 use crate::wording;
 
 const DEFAULT_PARALLELISM: usize = 16;
@@ -168,7 +168,8 @@ impl Context {
     /// Whether the output is text for people, whose layout and selection may differ from the JSON. The text of a stock
     /// command is for scripts, unless it goes to a terminal.
     pub fn writes_for_people(&self) -> bool {
-        self.form == OutputFormat::Text && (wording::is_plain() || std::io::stdout().is_terminal())
+        self.form == OutputFormat::Text
+            && (wording::is_plain() || process::is_terminal(Stream::Output))
     }
 
     /// Whether this client uses an account or a saved context. A command line that we suggest to the user then needs a

@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::failure::{Failure, cannot};
 use crate::options::common_args::CommonArgs;
 use crate::options::saved_contexts::Account;
+use crate::process;
 
 const MAX_FILE_BYTES: u64 = 64 * 1024;
 
@@ -41,7 +42,7 @@ pub fn find(args: &CommonArgs) -> Result<Option<Credentials>, Failure> {
 
 /// The account given explicitly: by the key options, their environment variables, or the file named by `--credentials`.
 pub fn explicit_account(args: &CommonArgs) -> Result<Option<Account>, Failure> {
-    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let variable = |name: &str| process::variable(name).filter(|value| !value.is_empty());
     let access = args
         .own_access_key
         .clone()
@@ -96,7 +97,7 @@ pub fn credentials_text(user: &str, password: &str) -> String {
 fn from_file(file: Option<PathBuf>) -> Result<Option<Account>, Failure> {
     let must_exist = file.is_some();
     let Some(path) = file.or_else(|| {
-        std::env::var_os("ROCKETMQ_HOME").map(|home| Path::new(&home).join("conf/tools.yml"))
+        process::variable_os("ROCKETMQ_HOME").map(|home| Path::new(&home).join("conf/tools.yml"))
     }) else {
         return Ok(None);
     };

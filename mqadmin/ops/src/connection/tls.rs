@@ -10,6 +10,7 @@ use minimq_common::properties_file::PropertiesFile;
 
 use crate::failure::{Failure, cannot};
 use crate::options::common_args::CommonArgs;
+use crate::process;
 
 const BOOLEAN: &[&str] = &["true", "false"];
 /// The keys that take one of a few words.
@@ -87,7 +88,7 @@ impl TlsKeys {
     /// The value of a key, falling back to its environment variable.
     pub fn get(&self, key: &str) -> Option<String> {
         let configured = self.0.get(key).cloned();
-        configured.or_else(|| std::env::var(environment_name(key)).ok())
+        configured.or_else(|| process::variable(&environment_name(key)))
     }
 
     /// The keys to store in a saved context. They must work in any folder, and without this shell's environment

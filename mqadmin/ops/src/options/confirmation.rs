@@ -1,20 +1,18 @@
 //! The yes/no confirmation prompt before a destructive command.
 
-use std::io::IsTerminal;
-
 use minimq_common::escape::escape_line;
 
 use super::common_args::CommonArgs;
 use crate::failure::Failure;
+use crate::process::{self, Stream};
 
 pub fn should_ask(args: &CommonArgs) -> bool {
-    !args.yes && !args.dry_run && std::io::stdin().is_terminal()
+    !args.yes && !args.dry_run && process::is_terminal(Stream::Input)
 }
 
 /// Prints the command's `effect`, and fails unless the user answers yes.
-#[expect(clippy::print_stderr, reason = "the answer follows on the same line")]
 pub fn ask(effect: &str) -> Result<(), Failure> {
-    eprint!("{}. Go on? [y/N] ", escape_line(effect));
+    process::write_error(&format!("{}. Go on? [y/N] ", escape_line(effect)));
     let mut answer = String::new();
     std::io::stdin()
         .read_line(&mut answer)

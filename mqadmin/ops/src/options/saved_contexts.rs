@@ -10,6 +10,7 @@ use minimq_common::user_text;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::{Failure, cannot};
+use crate::process;
 
 /// The file with the name of the context in use.
 const CURRENT: &str = "current";
@@ -39,8 +40,9 @@ pub struct ContextFolder(PathBuf);
 
 impl ContextFolder {
     pub fn of_user() -> Result<Self, Failure> {
-        let path_from_env =
-            |name| Some(PathBuf::from(std::env::var_os(name)?)).filter(|path| path.is_absolute());
+        let path_from_env = |name| {
+            Some(PathBuf::from(process::variable_os(name)?)).filter(|path| path.is_absolute())
+        };
         let config = path_from_env("XDG_CONFIG_HOME")
             .or_else(|| Some(path_from_env("HOME")?.join(".config")));
         config

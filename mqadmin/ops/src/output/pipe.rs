@@ -7,6 +7,7 @@ use rustix::fs::{FileType, fstat};
 use rustix::io::ioctl_fionread;
 
 use crate::failure::Failure;
+use crate::process;
 
 /// The system tells a writer when a pipe has room, but not when it is empty.
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
@@ -15,7 +16,8 @@ pub fn is_reader_gone() -> bool {
     let stdout = std::io::stdout();
     let mut watched = [PollFd::new(&stdout, PollFlags::OUT)];
     let at_once = Timespec::default();
-    poll(&mut watched, Some(&at_once)).is_ok()
+    !process::is_captured()
+        && poll(&mut watched, Some(&at_once)).is_ok()
         && watched[0]
             .revents()
             .intersects(PollFlags::ERR | PollFlags::HUP)
@@ -36,6 +38,7 @@ pub async fn wait_until_read() -> Result<(), Failure> {
 fn has_unread_output() -> bool {
     let stdout = std::io::stdout();
     // For a terminal or a socket, the system would count the input.
-    fstat(&stdout).is_ok_and(|status| FileType::from_raw_mode(status.st_mode).is_fifo())
+    !process::is_captured()
+        && fstat(&stdout).is_ok_and(|status| FileType::from_raw_mode(status.st_mode).is_fifo())
         && ioctl_fionread(&stdout).is_ok_and(|bytes| bytes > 0)
 }

@@ -1,7 +1,7 @@
 //! The output of an `mqadmin` command: lines and tables for people, a JSON value for scripts, warnings and failures.
 //! All output passes through here, where the control characters in users' text are escaped.
 
-use std::io::{IsTerminal, Write};
+use std::io::Write;
 
 use minimq_common::escape::{escape_line, escape_lines};
 use serde_json::Value;
@@ -9,6 +9,7 @@ use serde_json::Value;
 pub use super::table::{Colour, Row};
 use super::{table, terminal};
 use crate::failure::Failure;
+use crate::process::{self, Stream};
 use crate::wording;
 
 /// The width of a terminal that does not report one.
@@ -240,7 +241,7 @@ impl Report {
                         table::reword(&mut headings, &mut rows);
                         optional.extend(wording::OPTIONAL_COLUMNS);
                         table::reword(&mut optional, &mut []);
-                        let is_terminal = std::io::stdout().is_terminal();
+                        let is_terminal = process::is_terminal(Stream::Output);
                         width = terminal::width().or(is_terminal.then_some(DEFAULT_WIDTH));
                     }
                     let width = width.unwrap_or(usize::MAX);
@@ -253,13 +254,13 @@ impl Report {
 }
 
 fn is_coloured() -> bool {
-    std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty())
+    process::is_terminal(Stream::Output)
+        && process::variable_os("NO_COLOR").is_none_or(|v| v.is_empty())
 }
 
 /// Prints one line to standard error.
-#[expect(clippy::print_stderr, reason = "the one place that does it")]
 pub fn warn(line: &str) {
-    eprintln!("{}", escape_line(line));
+    process::write_error(&format!("{}\n", escape_line(line)));
 }
 
 pub fn print_line(line: &str) -> Result<(), Failure> {
@@ -274,7 +275,7 @@ pub fn print(text: &str) -> Result<(), Failure> {
 
 /// As [`print()`], for output that need not be text, such as a message's body.
 pub fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
-    let mut out = std::io::stdout().lock();
+    let mut out = process::StandardOutput;
     let written = out.write_all(bytes).and_then(|()| out.flush());
     written.map_err(|error| Failure::of_output("cannot write to standard output", error))
 }

@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::sync::Arc;
 
+use crate::process::{self, Stream};
 use indicatif::{ProgressBar, ProgressStyle};
 use rustix::process::{Signal, getpid, kill_process};
 use rustix::termios::{self, LocalModes, OptionalActions, Termios};
@@ -11,6 +12,9 @@ use tokio::sync::Notify;
 
 /// Creates a progress bar, which is drawn only on a terminal.
 pub fn bar(template: &str) -> ProgressBar {
+    if !process::is_terminal(Stream::Error) {
+        return ProgressBar::hidden();
+    }
     let style = ProgressStyle::with_template(template).unwrap_or(ProgressStyle::default_bar());
     ProgressBar::no_length().with_style(style)
 }
@@ -18,9 +22,13 @@ pub fn bar(template: &str) -> ProgressBar {
 /// The value of `COLUMNS`, or else the terminal's width. `None` if `COLUMNS` is unset and the output goes to a file or
 /// a pipe, where lines may be long.
 pub fn width() -> Option<usize> {
-    let from_env = std::env::var("COLUMNS").ok();
+    let from_env = process::variable("COLUMNS");
     let from_env = from_env.and_then(|columns| columns.trim().parse().ok());
-    let from_terminal = || Some(termios::tcgetwinsize(std::io::stdout()).ok()?.ws_col.into());
+    let from_terminal = || {
+        let size = process::is_terminal(Stream::Output)
+            .then(|| termios::tcgetwinsize(std::io::stdout()))?;
+        Some(size.ok()?.ws_col.into())
+    };
     from_env
         .or_else(from_terminal)
         .filter(|columns| *columns > 0)

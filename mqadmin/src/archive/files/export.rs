@@ -8,6 +8,7 @@ use std::ops::{Range, RangeInclusive};
 use bytes::Bytes;
 use minimq_common::escape::escape_line;
 use minimq_ops::failure::{Failure, cannot};
+use minimq_ops::process;
 use minimq_protocol::MessageView;
 
 use crate::views::formats::{MAX_PLAIN_BODY_BYTES, record_json};
@@ -38,7 +39,7 @@ impl Export {
     pub(super) fn open(destination: Destination<'_>, period: Range<i64>) -> Result<Self, Failure> {
         let out: Box<dyn Write> = match destination {
             Destination::Discard => Box::new(io::sink()),
-            Destination::StandardOutput => Box::new(io::stdout()),
+            Destination::StandardOutput => Box::new(process::StandardOutput),
             Destination::File(path) => Box::new(File::create(path).map_err(cannot("write", path))?),
         };
         Ok(Self {
