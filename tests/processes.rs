@@ -120,7 +120,7 @@ impl Setup {
 
     pub(crate) fn start_without_catalog(self) -> TestCluster {
         if self.slaves > 0 {
-            turn::take_double();
+            turn::take_for_elections();
         }
         let mut cluster = TestCluster {
             servers: BTreeMap::new(),

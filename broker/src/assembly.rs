@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::archive_reads::ArchiveReads;
 use crate::archiver::Archiver;
-use crate::base::{Identity, PeerPermits, Peers, SHORT_LEASE, Timings, account_of};
+use crate::base::{Identity, PeerPermits, Peers, Timings, account_of};
 use crate::catalog::{Catalog, KeyOverlay};
 use crate::clients::{ClientRegistry, FilterServerRegistry, PendingRequests, mixed_filters_file};
 use crate::config::{BrokerConfig, WhenAlone};
@@ -123,7 +123,7 @@ pub(crate) fn assemble(parts: Parts, overrides: RemoteOverrides) -> Arc<Broker> 
         timings.lease,
     ));
     let lease = if role.quick_failover {
-        SHORT_LEASE
+        timings.short_lease
     } else {
         timings.lease
     };

@@ -12,6 +12,9 @@ use crate::wait::Within;
 /// Generous, because recovery and elections are slow on a busy machine.
 const OUTPUT_TIMEOUT: Within = Within::seconds(40);
 const EXIT_TIMEOUT: Within = Within::seconds(30);
+const SHORT_LEASE_VARIABLE: &str = "MINIMQ_TEST_SHORT_LEASE_MS";
+/// Beside other tests, a master would sometimes miss its lease of 1 s, and be replaced without cause.
+const SHARED_SHORT_LEASE_MS: &str = "3000";
 /// How many of the last log lines are printed when the test fails.
 const SHOWN_LINES: usize = 60;
 
@@ -47,6 +50,9 @@ impl Program {
     /// As [`spawn`](Self::spawn), with the files `stdout.log` and `stderr.log` in this folder.
     pub fn spawn_in(mut command: Command, folder: &Path) -> Self {
         crate::turn::take();
+        if !crate::turn::is_alone() {
+            command.env(SHORT_LEASE_VARIABLE, SHARED_SHORT_LEASE_MS);
+        }
         let (stdout, stderr) = (folder.join("stdout.log"), folder.join("stderr.log"));
         command
             .stdin(Stdio::null())

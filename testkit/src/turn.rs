@@ -1,46 +1,61 @@
 //! Limits how many tests run servers at once.
 //!
 //! Servers have timeouts, and use CPU time even when idle. So too many at once make each other miss their heartbeats,
-//! and make the whole run longer. But many tests mostly wait, so a fixed small limit would leave the cores idle.
+//! and make the whole run longer. The limit depends only on the number of cores, so that each run has the same load.
 //!
 //! A test has one turn, however many clusters it starts, and keeps it until its thread ends. So a test that has servers
-//! never waits for another.
+//! never waits for another. Its first request decides the kind of its turn.
 
 use std::cell::OnceCell;
 use std::num::NonZero;
 use std::sync::{Condvar, Mutex};
-use std::time::Duration;
 
-/// One test more than there are cores may always run. Further ones start only while the machine has idle time, up to
-/// this weight for each core.
-const MAX_WEIGHT_PER_CORE: usize = 4;
-/// How long idle time is measured. Linux counts it in steps of 10 ms.
-const SAMPLE_TIME: Duration = Duration::from_millis(150);
-/// One more test starts if the cores together were idle for this long during a sample.
-const MIN_IDLE_TIME: Duration = Duration::from_millis(50);
+/// The running tests divide this many shares for each core.
+const SHARES_PER_CORE: usize = 5;
 
-struct Running {
-    count: usize,
-    weight: usize,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Plain,
+    Elections,
+    Alone,
 }
 
-static RUNNING: Mutex<Running> = Mutex::new(Running {
-    count: 0,
-    weight: 0,
-});
+impl Kind {
+    fn shares(self) -> usize {
+        match self {
+            Self::Plain => 1,
+            Self::Elections => 2,
+            Self::Alone => all_shares(),
+        }
+    }
+}
+
+fn all_shares() -> usize {
+    SHARES_PER_CORE * std::thread::available_parallelism().map_or(1, NonZero::get)
+}
+
+static SHARES_IN_USE: Mutex<usize> = Mutex::new(0);
 static TURN_ENDED: Condvar = Condvar::new();
-/// Held by the test whose turn is next, so that one idle moment admits only one test.
+/// Held by the test whose turn is next, so that smaller ones do not overtake it for ever.
 static NEXT: Mutex<()> = Mutex::new(());
 
-struct Turn {
-    weight: usize,
+thread_local!(static TURN: OnceCell<Turn> = const { OnceCell::new() });
+
+struct Turn(Kind);
+
+impl Turn {
+    fn wait_for(kind: Kind) -> Self {
+        let _next = NEXT.lock().unwrap();
+        let is_short = |in_use: &mut usize| *in_use + kind.shares() > all_shares();
+        let in_use = TURN_ENDED.wait_while(SHARES_IN_USE.lock().unwrap(), is_short);
+        *in_use.unwrap() += kind.shares();
+        Self(kind)
+    }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let mut running = RUNNING.lock().unwrap();
-        running.count -= 1;
-        running.weight -= self.weight;
+        *SHARES_IN_USE.lock().unwrap() -= self.0.shares();
         TURN_ENDED.notify_one();
     }
 }
@@ -48,53 +63,29 @@ impl Drop for Turn {
 /// Blocks until the calling test may start servers. [`Program`](crate::Program) and the servers of
 /// `minimq_test_servers` call this themselves.
 pub fn take() {
-    take_weighing(1);
+    take_of(Kind::Plain);
 }
 
-/// As [`take`], for a cluster that replaces a server after a short silence. Half as many of those run at once.
-pub fn take_double() {
-    take_weighing(2);
+/// The turn of a cluster that replaces a server after a short silence. Fewer of those run at once.
+pub fn take_for_elections() {
+    take_of(Kind::Elections);
 }
 
-fn take_weighing(weight: usize) {
-    thread_local!(static TURN: OnceCell<Turn> = const { OnceCell::new() });
+/// The turn of a test whose subject is a lease or a timeout. No other test runs servers beside it, and its programs
+/// keep the leases that users have. Call it before anything that starts a server.
+pub fn take_alone() {
+    take_of(Kind::Alone);
+    assert!(is_alone(), "the test has a shared turn already");
+}
+
+pub(crate) fn is_alone() -> bool {
+    TURN.with(|turn| turn.get().is_some_and(|turn| turn.0 == Kind::Alone))
+}
+
+fn take_of(kind: Kind) {
     // The thread of a test has its path as its name. Any other thread works for a test that may have a turn already.
     let thread = std::thread::current();
     if thread.name().is_some_and(|name| name.contains("::")) {
-        TURN.with(|turn| _ = turn.get_or_init(|| wait_for_turn(weight)));
+        TURN.with(|turn| _ = turn.get_or_init(|| Turn::wait_for(kind)));
     }
-}
-
-fn wait_for_turn(weight: usize) -> Turn {
-    let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-    let _next = NEXT.lock().unwrap();
-    let mut running = RUNNING.lock().unwrap();
-    let idle_time = || idle_time().unwrap_or_default();
-    while running.count > cores {
-        let idle_before = idle_time();
-        running = TURN_ENDED.wait_timeout(running, SAMPLE_TIME).unwrap().0;
-        if running.weight + weight <= MAX_WEIGHT_PER_CORE * cores
-            && idle_time() >= idle_before + MIN_IDLE_TIME
-        {
-            break;
-        }
-    }
-    running.count += 1;
-    running.weight += weight;
-    Turn { weight }
-}
-
-/// For how long the cores together have been idle, have waited for a disk, or have run programs of low priority. `None`
-/// except on Linux.
-fn idle_time() -> Option<Duration> {
-    let stat = std::fs::read_to_string("/proc/stat").ok()?;
-    // The first line has the word `cpu`, and times in hundredths of a second.
-    let fields = stat
-        .split_whitespace()
-        .skip(1)
-        .map_while(|field| field.parse().ok());
-    let [_user, nice, _system, idle, iowait, ..] = Vec::<u64>::from_iter(fields)[..] else {
-        return None;
-    };
-    Some(Duration::from_millis((nice + idle + iowait) * 10))
 }

@@ -59,7 +59,7 @@ impl Machines {
     fn new(count: usize) -> Self {
         match count {
             1 => turn::take(),
-            _ => turn::take_double(),
+            _ => turn::take_for_elections(),
         }
         let machines = Self {
             running: BTreeMap::new(),

@@ -42,15 +42,17 @@ pub struct Timings {
     /// Lower bound on `registerNameServerPeriod`, the interval between registrations at the name servers.
     pub shortest_registration: Duration,
     pub(crate) lease: Duration,
+    /// The lease with `quickFailover`.
+    pub(crate) short_lease: Duration,
     /// How long a request waits for a writable master, for example during a failover.
     pub(crate) master_wait: Duration,
 }
 
-/// The default of `Timings::lease`. A master may ask its slaves for [`SHORT_LEASE`] instead. A master must never assume
-/// a longer lease than its slave does, or both could be master at once.
+/// The default of `Timings::lease`. A master may ask its slaves for `Timings::short_lease` instead. A master must
+/// never assume a longer lease than its slave does, or both could be master at once.
 pub(crate) const LEASE: Duration = Duration::from_secs(6);
 
-pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(1);
+const SHORT_LEASE: Duration = Duration::from_secs(1);
 
 /// Kept below the 3 s send timeout of RocketMQ's producers.
 pub(crate) const DEFAULT_MASTER_WAIT: Duration = Duration::from_millis(2_500);
@@ -81,6 +83,8 @@ impl Default for Environment {
                 table_copy: Duration::from_secs(10),
                 shortest_registration: Duration::from_secs(10),
                 lease: test_override("MINIMQ_TEST_LEASE_MS", "lease").unwrap_or(LEASE),
+                short_lease: test_override("MINIMQ_TEST_SHORT_LEASE_MS", "short lease")
+                    .unwrap_or(SHORT_LEASE),
                 master_wait: test_override("MINIMQ_TEST_HOLD_MS", "hold")
                     .unwrap_or(DEFAULT_MASTER_WAIT),
             },

@@ -17,7 +17,6 @@ mod start_error;
 pub(crate) mod time;
 
 pub(crate) use blocking::{block_on, in_new_thread, in_thread, may_block};
-pub(crate) use environment::SHORT_LEASE;
 #[cfg(test)]
 pub(crate) use environment::{DEFAULT_MASTER_WAIT, LEASE};
 pub use environment::{Environment, Timings};

@@ -35,7 +35,7 @@ use super::plain::{BadBlock, BlockDecoder, LogChunk};
 use super::range::{CopyStart, LogBounds, LogMismatch};
 use super::users::{ReceiveError, UserReceiver};
 use super::{CHUNK_LEN, RENEWALS_PER_LEASE, Replication, blocking, read_log_or_zeros};
-use crate::base::{LogStream, SHORT_LEASE, Target, may_block};
+use crate::base::{LogStream, Target, may_block};
 use crate::log::journal::Gap;
 use crate::log::records::wait_for_room;
 
@@ -241,7 +241,7 @@ impl<'b> CopySession<'b> {
             master_end,
             may_send_leave: log.is_some() && replication.config.get().is_slave(),
             lease: match &log {
-                Some(log) if log.features.has_short_lease => SHORT_LEASE,
+                Some(log) if log.features.has_short_lease => replication.timings.short_lease,
                 _ => replication.timings.lease,
             },
             protocol: match &log {

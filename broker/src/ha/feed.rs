@@ -29,7 +29,7 @@ use super::users::UserSender;
 use super::{
     CHUNK_LEN, RENEWALS_PER_LEASE, Replication, exchange, plain, port, read_log, read_log_or_zeros,
 };
-use crate::base::{LogStream, SHORT_LEASE, boot_time};
+use crate::base::{LogStream, boot_time};
 use crate::log::slaves::AddSlaveError;
 
 /// Interval of heartbeats while the slave has records that are not confirmed yet. A message becomes visible on the
@@ -388,7 +388,7 @@ impl Replication {
             // Send several heartbeats within the allowed lag, and within each lease.
             (true, true) if self.role.quick_failover => interval
                 .min(max_lag / 4)
-                .min(SHORT_LEASE / RENEWALS_PER_LEASE),
+                .min(self.timings.short_lease / RENEWALS_PER_LEASE),
             (true, true) => interval.min(max_lag / 4),
             (true, false) => CONFIRM_INTERVAL,
         }

@@ -27,8 +27,9 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const FAST_INTERVAL: Duration = Duration::from_millis(100);
 /// With `quickFailover`, a master is replaced after this number of missed heartbeats.
 const MAX_MISSED_HEARTBEATS: u64 = 6;
-/// With `quickFailover`, a master is replaced only after this much silence, however short the heartbeat interval is.
-const MIN_SILENCE_MS: u64 = 1_500;
+/// With `quickFailover`, a master is replaced only after a silence of this many leases, however short the heartbeat
+/// interval is.
+const MIN_SILENT_LEASES: f64 = 1.5;
 /// A larger clock skew against a name server is logged. `mqadmin cluster health` has the same limit.
 const MAX_CLOCK_SKEW_MS: u64 = 5_000;
 
@@ -328,8 +329,11 @@ impl Replication {
             name_server_count: name_servers_of(&config).len(),
             cannot_write: self.store.log_store().gate().cannot_write(),
             allowed_silence_ms: quick_failover.then(|| {
-                (MAX_MISSED_HEARTBEATS * config.store.broker_heartbeat_interval).max(MIN_SILENCE_MS)
-                    as i64
+                let missed_ms = MAX_MISSED_HEARTBEATS * config.store.broker_heartbeat_interval;
+                let min_silence = self.timings.short_lease.mul_f64(MIN_SILENT_LEASES);
+                Duration::from_millis(missed_ms)
+                    .max(min_silence)
+                    .as_millis() as i64
             }),
             health: self.health_sample(),
         };

@@ -22,7 +22,7 @@ pub fn name_server_with_heartbeat_timeout(
     keys: &Keys,
     heartbeat_timeout: Duration,
 ) -> minimq_namesrv::Running {
-    turn::take_double();
+    turn::take_for_elections();
     let embedding = minimq_namesrv::Embedding {
         heartbeat_timeout_ms: heartbeat_timeout.as_millis().try_into().unwrap(),
         ..Default::default()
