@@ -176,6 +176,7 @@ fn each_alert_fires_when_it_should_and_only_then() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a long scenario; .ci/run runs it"]
 async fn prometheus_has_data_for_all_alerts_and_dashboards() {
     if !is_installed() {
         return;

@@ -156,6 +156,7 @@ fn log_start(store: &Path) -> Option<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn a_slave_copies_the_store_of_a_release_and_takes_its_place() {
     each_store(async |data| {
         let (master, slave) = (data.join("broker-a"), data.join("broker-a-slave-1"));
@@ -176,6 +177,7 @@ fn a_slave_copies_the_store_of_a_release_and_takes_its_place() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn an_elected_set_of_a_release_opens_on_other_ports_and_elects_a_master() {
     each_recording("-elected.tar.gz", async |folder| {
         let cluster = Cluster::builder()

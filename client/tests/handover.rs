@@ -252,7 +252,7 @@ async fn a_member_that_restarts_under_its_name_frees_the_locks_of_its_crashed_ru
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "waits out the default drain time twice; .ci/run runs it"]
+#[ignore = "waits out the default drain time twice; .ci/run full runs it"]
 async fn without_a_drain_time_only_a_stop_cancels_handlers() {
     let (scene, jobs) = (Scene::start(2, 0..2).await, Jobs::default());
     let start = async || {

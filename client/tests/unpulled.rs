@@ -102,7 +102,7 @@ async fn every_queue_is_pulled_in_time_after_restarts_moves_and_outages() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "waits out the default limit of silence; .ci/run runs it"]
+#[ignore = "waits out the default limit of silence; .ci/run full runs it"]
 async fn all_queues_are_pulled_after_connections_died_silently() {
     let (cluster, proxy) = Cluster::start_behind_proxy().await;
     let (target, any) = (cluster.name_server_addr(), "127.0.0.1:0".parse().unwrap());

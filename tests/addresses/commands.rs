@@ -116,7 +116,7 @@ fn run_all(examples: &[String], name_servers: &str, broker: &str) -> Vec<Run> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "runs hundreds of commands; .ci/run runs it"]
+#[ignore = "runs hundreds of commands; .ci/run full runs it"]
 async fn every_command_ends_as_it_does_with_the_inner_addresses() {
     let builder = crate::cluster_builder().brokers(2).catalog();
     let (container, twin) = tokio::join!(Container::start(builder.clone()), builder.start());

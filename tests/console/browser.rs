@@ -299,7 +299,7 @@ impl Browser {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs Chromium and ChromeDriver"]
+#[ignore = "needs Chromium and ChromeDriver; .ci/run full runs it"]
 async fn every_page_is_complete_in_all_widths_and_colours() {
     let scene = Scene::start().await;
     scene.console.until("/group?name=shipping", "<svg").await;

@@ -268,7 +268,7 @@ fn a_new_project_becomes_a_module_that_filters() {
 }
 
 #[test]
-#[ignore = "needs rustup, clang and npm; the continuous integration runs it"]
+#[ignore = "needs rustup, clang and npm; .ci/run full runs it"]
 fn the_commands_that_a_new_project_prints_work_as_typed() {
     let (lab, folder) = (Lab::start(&[], 1), tempfile::tempdir().unwrap());
     let shell = |script: &str| {

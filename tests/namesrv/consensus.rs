@@ -435,6 +435,7 @@ fn a_name_server_follows_a_restored_majority_that_lacks_its_committed_entries() 
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn a_restored_name_server_keeps_its_vote_when_it_follows_the_intact_one() {
     // Each restart begins a term, so n2's log is newer than what the restored pair goes on to write.
     let (list, addrs, mut servers, intact) = restored_majority(5);

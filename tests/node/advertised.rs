@@ -86,7 +86,9 @@ pub(super) fn serving_status(address: &str) -> String {
 }
 
 #[test]
+#[ignore = "time is its subject, so it runs alone; .ci/run runs it"]
 fn a_node_that_is_cut_off_fails_the_balancers_check_and_ends_its_connections() {
+    minimq_testkit::turn::take_alone();
     let mut machines = Machines::new(3);
     let options = "--key cluster.key --set tls.server.mode=permissive";
     machines.start_all(&[0, 1, 2], options);

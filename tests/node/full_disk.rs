@@ -10,10 +10,10 @@ use super::*;
 const OPTIONS: &str = "--key cluster.key --set fileReservedTime=0";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a long scenario; .ci/run runs it"]
 async fn a_node_on_a_full_disk_runs_deletes_what_has_expired_starts_and_recovers() {
-    // The portable calls reserve no room for a log file.
     if minimq_common::system::is_portable() {
-        return;
+        return skip("the portable calls reserve no room for a log file");
     }
     let Some(disk) = Mount::tmpfs() else {
         return skip("no right to mount a tmpfs");

@@ -84,6 +84,7 @@ fn each_lost_node_keeps_its_row_and_is_one_finding() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn a_set_that_waits_for_a_lost_node_gets_the_command_that_ends_the_wait() {
     let mut machines = Machines::three();
     let master = machines.master();

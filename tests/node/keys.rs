@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/run full runs it"]
 fn a_key_is_rotated_while_the_cluster_serves() {
     let mut machines = Machines::three();
     for file in ["cluster.key", "cluster.ca.pem"] {

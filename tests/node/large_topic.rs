@@ -31,6 +31,7 @@ async fn send_until(producer: &Producer, size: usize, kind: RefusalKind) -> (usi
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a long scenario; .ci/run runs it"]
 async fn a_topic_keeps_to_its_bytes_through_a_failover_and_a_restart() {
     const LIMIT: usize = 2_000_000;
     let mut machines = Machines::three();
@@ -73,10 +74,10 @@ fn fill_to_percent(disk: &Path, percent: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a long scenario; .ci/run runs it"]
 async fn by_default_only_the_topic_that_fills_the_disk_is_refused() {
-    // The portable calls reserve no room for a log file.
     if minimq_common::system::is_portable() {
-        return;
+        return skip("the portable calls reserve no room for a log file");
     }
     let Some(disk) = Mount::new(&["-t", "tmpfs", "-o", "size=32m", "tmpfs"]) else {
         return skip("no right to mount a tmpfs");
@@ -137,11 +138,10 @@ fn commands_in_manual(heading: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "waits for the cleaner's first round; .ci/run runs it"]
+#[ignore = "waits for the cleaner's first round; .ci/run full runs it"]
 async fn the_manual_leads_out_of_disks_that_one_topic_has_filled() {
-    // The portable calls reserve no room for a log file.
     if minimq_common::system::is_portable() {
-        return;
+        return skip("the portable calls reserve no room for a log file");
     }
     let [Some(a), Some(b), Some(c)] =
         [(); 3].map(|()| Mount::new(&["-t", "tmpfs", "-o", "size=128m", "tmpfs"]))

@@ -23,7 +23,7 @@ fn a_lone_node_that_has_lost_its_file_of_users_says_how_to_get_them_back() {
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/run full runs it"]
 fn each_machine_is_replaced_in_turn_and_no_empty_disk_revives_the_first_password() {
     let mut machines = Machines::three();
     std::fs::copy(
@@ -69,7 +69,7 @@ fn each_machine_is_replaced_in_turn_and_no_empty_disk_revives_the_first_password
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/run full runs it"]
 fn two_empty_disks_found_no_second_cluster() {
     let mut machines = Machines::three();
     machines.ok("topic produce T kept");

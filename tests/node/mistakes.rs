@@ -77,6 +77,7 @@ fn an_insecure_node_refuses_a_security_variable_with_a_remedy_that_it_accepts() 
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn another_key_list_or_clock_is_named() {
     let mut machines = Machines::new(3);
     machines.key("other.key");
@@ -132,6 +133,7 @@ fn a_node_renews_its_certificate() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn a_node_that_is_killed_before_it_has_its_first_user_gets_ready_at_the_next_start() {
     let mut machines = Machines::new(3);
     // The name servers form a group, and the set gets a master. But it cannot have enough members in sync for a

@@ -72,6 +72,7 @@ fn a_plain_folder_of_a_release_opens_with_its_messages_keys_and_dropped_topic() 
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn three_nodes_of_a_release_open_with_their_votes_users_messages_and_expression() {
     each_recording_in_turn(RECORDING, async |folder| {
         let mut machines = Machines::new(3);

@@ -25,6 +25,7 @@ impl Machines {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn a_standby_outlives_a_failover_is_missed_when_it_stops_and_takes_over_with_its_users() {
     let mut machines = Machines::new(4);
     machines.start_all(&[0, 1, 2], "--key cluster.key");
@@ -109,7 +110,7 @@ fn a_standby_outlives_a_failover_is_missed_when_it_stops_and_takes_over_with_its
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/run full runs it"]
 fn a_promoted_store_beside_old_folders_keeps_its_messages_and_the_manual_leads_out() {
     let mut machines = Machines::three();
     machines.ok("topic produce T before");
@@ -161,6 +162,7 @@ fn a_promoted_store_beside_old_folders_keeps_its_messages_and_the_manual_leads_o
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn neither_a_backup_nor_a_standby_goes_on_with_what_a_failover_can_remove() {
     let mut machines = Machines::three();
     let master = machines.master();
@@ -199,7 +201,9 @@ fn neither_a_backup_nor_a_standby_goes_on_with_what_a_failover_can_remove() {
 }
 
 #[test]
+#[ignore = "time is its subject, so it runs alone; .ci/run runs it"]
 fn an_idle_master_that_is_cut_off_does_not_call_its_standby_current() {
+    minimq_testkit::turn::take_alone();
     let mut machines = Machines::three();
     let master = machines.master();
     let follow = format!(

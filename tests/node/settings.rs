@@ -120,6 +120,7 @@ impl Machines {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn each_way_to_set_a_key_holds_through_a_restart_a_replacement_and_a_restore() {
     for (deployment, count) in [(Deployment::Laptop, 1), (Deployment::Nodes, ALL.len())] {
         let mut machines = Machines::new(count);

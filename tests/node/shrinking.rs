@@ -20,7 +20,7 @@ fn restart_three(machines: &mut Machines, peers: &[usize]) {
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/run full runs it"]
 fn three_nodes_become_five_and_three_again_and_then_survive_a_loss() {
     let mut machines = Machines::new(5);
     machines.start_all(THREE, KEY);
@@ -63,7 +63,7 @@ fn three_nodes_become_five_and_three_again_and_then_survive_a_loss() {
 }
 
 #[test]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/run full runs it"]
 fn three_nodes_get_other_addresses_and_then_become_one() {
     let mut machines = Machines::three();
     machines.ok("topic produce T three");

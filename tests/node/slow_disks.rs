@@ -96,7 +96,9 @@ impl Scene {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "time is its subject, so it runs alone; .ci/run runs it"]
 async fn a_master_whose_disk_hangs_is_named_and_replaced_and_comes_back() {
+    minimq_testkit::turn::take_alone();
     let mut scene = Scene::new().await;
     let master = scene.master();
     let fault = scene.machines.path(&format!("hung-{master}"));

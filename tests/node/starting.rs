@@ -5,6 +5,7 @@ use minimq_client::{Error, ErrorKind};
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "a long scenario; .ci/run runs it"]
 async fn a_node_that_waits_for_a_master_calls_no_topic_missing_and_nothing_ready() {
     let mut machines = Machines::three();
     machines.ok("user create shop -p secret-of-shop -t Super");

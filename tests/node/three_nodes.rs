@@ -111,6 +111,7 @@ fn three_nodes_have_users_tls_and_a_catalog_and_say_how_to_use_them() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn a_send_needs_two_nodes_and_all_three_may_be_killed_at_once() {
     let mut machines = Machines::three();
     machines.ok("topic produce T first");
@@ -141,8 +142,9 @@ fn a_send_needs_two_nodes_and_all_three_may_be_killed_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long; .ci/run runs it"]
+#[ignore = "long; .ci/run full runs it"]
 async fn no_send_fails_while_all_nodes_are_restarted_by_sigterm() {
+    minimq_testkit::turn::take_alone();
     let mut machines = Machines::three();
     machines.ok("user create shop -p secret-of-shop -t Super");
     let producer = machines

@@ -125,11 +125,13 @@ async fn upgrade(mixed_master: MixedMaster) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the minimq of a release"]
 async fn three_nodes_lose_nothing_when_they_are_upgraded_with_their_master_last() {
+    minimq_testkit::turn::take_alone();
     upgrade(MixedMaster::Released).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the minimq of a release"]
 async fn three_nodes_lose_nothing_when_each_becomes_master_after_its_upgrade() {
+    minimq_testkit::turn::take_alone();
     upgrade(MixedMaster::Upgraded).await;
 }

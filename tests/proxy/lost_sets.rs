@@ -10,6 +10,7 @@ use super::sdk::*;
 use crate::processes::Setup;
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn message_groups_wait_for_a_lost_set_until_it_is_retired() {
     let mut cluster = Setup::sets("ab").start();
     cluster.ok("topic create Orders --queues 1 --set message.type=FIFO");

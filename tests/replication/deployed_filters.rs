@@ -40,7 +40,7 @@ async fn send_four(producer: &Producer, first: u32) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "a soak; .ci/run runs it"]
+#[ignore = "a soak; .ci/run full runs it"]
 async fn a_hundred_switches_lose_no_match_and_let_nothing_else_through() {
     let folder = tempfile::tempdir().unwrap();
     let (_servers, addresses) = quick_name_servers(folder.path());

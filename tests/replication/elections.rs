@@ -96,6 +96,7 @@ pub(crate) fn master_of(load: &Load) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a long scenario; .ci/run runs it"]
 async fn a_lost_master_is_replaced_and_nothing_acknowledged_is_lost() {
     let folder = tempfile::tempdir().unwrap();
     let (servers, addresses) = quick_name_servers(folder.path());
@@ -283,6 +284,7 @@ async fn consumers_of_an_elected_async_master_see_only_what_the_slaves_have() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "it waits for two whole leases; .ci/run runs it"]
 async fn the_lease_of_a_frozen_master_runs_out_during_the_election() {
+    minimq_testkit::turn::take_alone();
     let folder = tempfile::tempdir().unwrap();
     let (_servers, addresses) = name_servers(folder.path());
     let settings = ["haSendHeartbeatInterval=100", "minInSyncReplicas=1"];
@@ -390,6 +392,7 @@ async fn with_one_copy_and_no_role_a_master_waits_for_the_members_in_sync_and_su
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a long scenario; .ci/run runs it"]
 async fn by_default_a_send_needs_a_majority_of_the_set() {
     let folder = tempfile::tempdir().unwrap();
     let (_servers, addresses) = name_servers(folder.path());

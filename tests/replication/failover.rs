@@ -61,6 +61,7 @@ async fn leave_open(producer: &Producer, name: &str) -> minimq_client::Transacti
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a long scenario; .ci/run runs it"]
 async fn slaves_take_the_place_of_a_lost_master_and_of_one_that_hands_over() {
     let folder = tempfile::tempdir().unwrap();
     let server = name_server(&Keys::name_server(folder.path()));

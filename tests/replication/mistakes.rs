@@ -93,6 +93,7 @@ async fn a_broker_does_not_start_with_the_store_of_another_set() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a long scenario; .ci/run runs it"]
 async fn brokers_whose_clocks_are_apart_say_so_and_replace_each_other() {
     if faketime().is_none() {
         return;
@@ -215,6 +216,7 @@ async fn a_promoted_master_whose_clock_is_ahead_follows_the_next_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a long scenario; .ci/run runs it"]
 async fn a_master_whose_disk_is_over_its_limit_hands_over_and_can_be_removed() {
     let folder = tempfile::tempdir().unwrap();
     let disk = rustix::fs::statvfs(folder.path()).unwrap();

@@ -190,7 +190,9 @@ fn a_send_that_a_slave_passes_on_under_the_signature_of_its_client_is_not_audite
 }
 
 #[test]
+#[ignore = "time is its subject, so it runs alone; .ci/run runs it"]
 fn no_send_fails_at_a_master_that_gets_sigterm() {
+    minimq_testkit::turn::take_alone();
     let mut cluster = start(set_of_three());
     let old = cluster.master("a");
     let mut wire = Wire::connect(cluster.addr(&old)).unwrap();
@@ -223,7 +225,9 @@ fn a_crash_resets_connections_and_leaves_the_go_client_no_route_without_a_master
 }
 
 #[test]
+#[ignore = "time is its subject, so it runs alone; .ci/run runs it"]
 fn no_send_fails_when_a_slave_crashes() {
+    minimq_testkit::turn::take_alone();
     let mut cluster = start(set_of_three());
     let master = cluster.master("a");
     cluster.kill(slave_of(&cluster));
@@ -321,6 +325,7 @@ fn consume_and_tail_go_on_through_a_failover() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn tail_outlasts_a_set_that_is_down() {
     let mut cluster = start(set_of_three());
     let mut tail = Program::spawn(cluster.command("topic tail T --last 5"));
@@ -376,7 +381,9 @@ fn settings_that_would_have_no_effect_in_a_failover_are_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "time is its subject, so it runs alone; .ci/run runs it"]
 async fn our_producer_loses_at_most_one_send_to_a_silent_master() {
+    minimq_testkit::turn::take_alone();
     let mut cluster = start(set_of_three());
     let client = cluster.client().await;
     let producer = client.producer("P").build().await.unwrap();
@@ -437,6 +444,7 @@ mod soak {
     #[test]
     #[ignore = "a soak; .ci/run full runs it"]
     fn full_load_beside_busy_cores_causes_no_election() {
+        minimq_testkit::turn::take_alone();
         let cluster = start_three_machines();
         let spin = |_| {
             let mut command = std::process::Command::new("sh");
@@ -451,6 +459,7 @@ mod soak {
     #[test]
     #[ignore = "a soak; .ci/run full runs it"]
     fn syncs_of_two_seconds_cause_no_election() {
+        minimq_testkit::turn::take_alone();
         const SYNCS: &str = "fsync,fdatasync,msync";
         let mut cluster = start_three_machines();
         let slowed = ["n0", "n1", "n2", "a", "a1", "a2"].map(|name| {

@@ -136,6 +136,7 @@ async fn upgrade(order: [usize; 3], takes_turns: bool) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the broker of a release"]
 async fn an_elected_set_is_upgraded_under_load_with_its_master_first_second_or_last() {
+    minimq_testkit::turn::take_alone();
     for order in [[0, 1, 2], [1, 0, 2], [2, 1, 0]] {
         upgrade(order, false).await;
     }
@@ -144,6 +145,7 @@ async fn an_elected_set_is_upgraded_under_load_with_its_master_first_second_or_l
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the broker of a release"]
 async fn masters_of_both_releases_take_turns_during_an_upgrade() {
+    minimq_testkit::turn::take_alone();
     for order in [[0, 2, 1], [1, 2, 0], [2, 0, 1]] {
         upgrade(order, true).await;
     }
@@ -176,6 +178,7 @@ async fn a_store_of_the_release_opens_after_a_kill_with_delayed_messages_waiting
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the broker of a release"]
 async fn nothing_is_damaged_or_cut_when_both_releases_take_turns_with_delayed_messages() {
+    minimq_testkit::turn::take_alone();
     let folder = tempfile::tempdir().unwrap();
     let server = name_server(&Keys::name_server(folder.path()));
     let (address, store) = (server.local_addr().to_string(), folder.path().join("store"));

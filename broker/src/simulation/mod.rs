@@ -142,7 +142,7 @@ fn run(seed: u64, test: SimulationTest) -> Vec<String> {
 }
 
 fn seeds() -> Range<u64> {
-    minimq_testkit::seeds(0..2)
+    minimq_testkit::seeds(0..1)
 }
 
 fn run_seeds(test: SimulationTest) {

@@ -150,6 +150,7 @@ fn a_slave_that_had_caught_up_serves_consumers_without_its_master() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn a_long_poll_gets_no_message_of_a_deleted_topic_from_a_slave_that_catches_up() {
     run(SEED, |world| {
         let mut fixture = Fixture::new(world);

@@ -141,7 +141,7 @@ fn run_and_kill(root: &Path, round: u32, after: Duration) -> Vec<(i64, Acknowled
 static ON_FIRST_ACKNOWLEDGEMENT: Mutex<Option<std::sync::mpsc::Sender<()>>> = Mutex::new(None);
 
 #[test]
-#[ignore = "a soak; .ci/run runs it"]
+#[ignore = "a soak; .ci/run full runs it"]
 fn acknowledged_messages_survive_two_hundred_kills_under_load() {
     let mut random = 0x9E37_79B9_7F4A_7C15_u64;
     let mut total = 0;

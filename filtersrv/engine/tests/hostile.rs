@@ -421,7 +421,7 @@ fn modules_that_are_too_expensive_to_compile_are_refused() {
 }
 
 #[test]
-#[ignore = "takes long without optimisation; .ci/run runs it"]
+#[ignore = "takes long without optimisation; .ci/run full runs it"]
 fn five_thousand_small_functions_are_not_too_expensive() {
     let many = "(func (local i32) loop loop loop loop local.get 0 drop end end end end)";
     let fine = with(&format!("{} {FILTER}", many.repeat(5000)));

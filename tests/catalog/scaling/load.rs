@@ -131,7 +131,7 @@ fn fail_over(cluster: &mut TestCluster, set: &str, end: fn(&mut TestCluster, &st
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes a minute"]
+#[ignore = "takes a minute; .ci/run full runs it"]
 async fn no_key_loses_its_order_wherever_a_resize_is_interrupted() {
     let mut cluster = Setup::sets("ab").elected_pairs().start();
     cluster.ok("topic create Orders --queues 2 --set order=true -b broker-a");

@@ -48,7 +48,11 @@ fn this_program() -> String {
 fn whatever_clients_were_told_is_true_after_all_faults() {
     let own_part = std::env::var(PART).unwrap_or_default();
     match *own_part.split(' ').collect::<Vec<_>>() {
-        ["faults", seed] => with_faults(seed.parse().unwrap()),
+        ["faults", seed] => {
+            // This process runs no other test, so the turn only gives the brokers the leases that users have.
+            minimq_testkit::turn::take_alone();
+            with_faults(seed.parse().unwrap());
+        }
         ["client", number, name_servers, file] => {
             client::run(number.parse().unwrap(), name_servers, Path::new(file));
         }

@@ -123,6 +123,7 @@ fn a_master_that_no_slave_reaches_is_replaced_within_6_s() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn a_slow_master_hands_over_and_is_taken_back_when_it_has_recovered() {
     run(0, |world| {
         let mut episode = Episode::new(world);
@@ -190,6 +191,7 @@ fn slow_down_slave_on_and_off(world: World, (pattern, delay): (Pattern, Duration
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn a_disk_that_is_sick_on_and_off_leaves_the_set_within_25_s_and_stays_out() {
     run(0, |world| slow_down_slave_on_and_off(world, MOSTLY_SLOW));
     run(0, |world| slow_down_slave_on_and_off(world, SHORT_STALLS));
@@ -197,6 +199,7 @@ fn a_disk_that_is_sick_on_and_off_leaves_the_set_within_25_s_and_stays_out() {
 }
 
 #[test]
+#[ignore = "a long scenario; .ci/run runs it"]
 fn nothing_changes_when_all_disks_stall_again_and_again() {
     run(0, |world| {
         let mut episode = Episode::new(world);

@@ -573,7 +573,7 @@ fn a_flush_of_many_queues_syncs_their_extensions_too() {
 }
 
 #[test]
-#[ignore = "takes long without optimisation; .ci/run runs it"]
+#[ignore = "takes long without optimisation; .ci/run full runs it"]
 fn a_batch_of_queues_is_on_disk_before_the_next_one_is_written() {
     let disk = SimulatedDisk::new();
     let queues = recovered_on(&disk);
