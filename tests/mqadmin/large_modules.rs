@@ -92,7 +92,8 @@ fn a_new_go_project_is_tested_built_and_deployed() {
         &script.join("\n"),
     ]));
     assert!(built.status == 0 && built.out.contains("PASS"), "{built:?}");
-    let deployed = lab.line(&format!(
+    // Only the program shows the progress of a compilation, which another thread reports.
+    let deployed = lab.program(&format!(
         "filter deploy orders {}/orders.wasm",
         project.display()
     ));
@@ -100,7 +101,7 @@ fn a_new_go_project_is_tested_built_and_deployed() {
         deployed.status == 0 && deployed.err.starts_with("compiling orders"),
         "{deployed:?}"
     );
-    let attached = lab.line("filter attach orders -g G -t T --param least=50 --on-error drop");
+    let attached = lab.program("filter attach orders -g G -t T --param least=50 --on-error drop");
     assert!(
         attached.status == 0 && !attached.err.contains("still compiling"),
         "{attached:?}"

@@ -142,6 +142,15 @@ impl Lab {
         self.run(&line.split_whitespace().collect::<Vec<_>>())
     }
 
+    /// Runs a command line as a program of its own.
+    pub(crate) fn program(&self, line: &str) -> Run {
+        finish(
+            tool()
+                .args(line.split_whitespace())
+                .args(["-n", self.name_server()]),
+        )
+    }
+
     /// Runs a command that must succeed, and returns its text output.
     pub(crate) fn ok(&self, line: &str) -> String {
         let run = self.line(line);

@@ -3,7 +3,7 @@
 use minimq::Role;
 use minimq_testkit::ports;
 
-use super::support::{Lab, Run, WAIT, commit, exit, finish, runtime, tool};
+use super::support::{Lab, WAIT, commit, exit, runtime};
 
 /// Commands that need the master of each set.
 const FOR_MASTERS: &[&str] = &[
@@ -81,15 +81,7 @@ fn stop_second_master(lab: &Lab) {
     });
 }
 
-/// A client in the test's process would reach a broker of the lab at whatever address it has registered.
-fn run_program(lab: &Lab, line: &str) -> Run {
-    finish(
-        tool()
-            .args(line.split_whitespace())
-            .args(["-n", lab.name_server()]),
-    )
-}
-
+/// Runs the program, because a client in the test's process would reach a broker at whatever address it has registered.
 fn assert_all_name_the_second_set(lab: &Lab, lines: &[&str]) {
     let folder = tempfile::tempdir().unwrap();
     let wrong: Vec<_> = lines
@@ -97,10 +89,7 @@ fn assert_all_name_the_second_set(lab: &Lab, lines: &[&str]) {
         .map(|line| {
             (
                 line,
-                run_program(
-                    lab,
-                    &line.replace("FOLDER", folder.path().to_str().unwrap()),
-                ),
+                lab.program(&line.replace("FOLDER", folder.path().to_str().unwrap())),
             )
         })
         .filter(|(_, run)| {
@@ -136,14 +125,14 @@ fn a_set_whose_master_does_not_answer_is_named() {
         "{run:?}"
     );
     WAIT.until("the new port in the routes", || {
-        run_program(&lab, "clusterList").status == exit::INCOMPLETE
+        lab.program("clusterList").status == exit::INCOMPLETE
     });
     assert_all_name_the_second_set(&lab, FOR_MASTERS);
     assert_all_name_the_second_set(&lab, FOR_MEMBERS);
     let (_, undo) = run.err.split_once("To undo this: mqadmin ").unwrap();
     lab.ok(undo);
     WAIT.until("the old port in the routes", || {
-        run_program(&lab, "clusterList").status == 0
+        lab.program("clusterList").status == 0
     });
 }
 
