@@ -251,6 +251,9 @@ impl Call {
                 // A broker has declined to create the topic, so the reason above applies.
                 Some(_) => {}
                 None => {
+                    if let Some(route) = self.wait_for_new_route(topic).await? {
+                        return Ok(route);
+                    }
                     reason = "the brokers have created it, but the name servers do not know it yet"
                         .to_owned()
                 }
@@ -260,6 +263,24 @@ impl Call {
             code::TOPIC_NOT_FOUND,
             format!("topic {topic} does not exist: {reason}"),
         ))
+    }
+
+    /// Waits briefly for the route of a topic that the brokers have. Another call may just have created the topic, and
+    /// its registration at the name servers may still be under way.
+    async fn wait_for_new_route(&self, topic: &str) -> Result<Option<Arc<Route>>> {
+        let (wait, backoff) = (
+            self.with_short_timeout(),
+            self.context.timings.retry_backoff,
+        );
+        while wait.time_left() > 2 * backoff {
+            tokio::time::sleep(backoff).await;
+            self.context.routes.invalidate(topic);
+            let route = self.fresh_route(topic).await?;
+            if !route.brokers.is_empty() {
+                return Ok(Some(route));
+            }
+        }
+        Ok(None)
     }
 
     /// Registers the client as a producer of `topic` if necessary, and returns the topic's rules for sends. `topic` is
