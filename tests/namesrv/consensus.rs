@@ -9,7 +9,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     AgreeRequest, GetMetaDataResponse, ReportMemberRequest, ReportMemberResponse,
 };
-use minimq_testkit::{Program, ports};
+use minimq_testkit::{Program, Signal, ports};
 use tempfile::TempDir;
 
 use super::harness::{Broker, NameServer, WAIT, program, with_fields};
@@ -213,6 +213,54 @@ fn three_agree_though_one_is_killed_and_all_start_again() {
     let remark = answer.remark();
     assert!(remark.contains("more than half"), "{remark}");
     WAIT.until("the diagnosis", || is_diagnosed(&servers[0]).then_some(()));
+}
+
+#[test]
+fn a_flood_of_requests_from_tools_keeps_out_no_heartbeat_hello_or_question_for_the_leader() {
+    const FLOOD: usize = 500;
+    let (list, addrs) = peers(&[0, 1]);
+    let mut servers = start_all(&list, &addrs);
+    let leading = usize::from(leader(&servers) == addrs[1]);
+    // Without its follower, the leader lets each request for the in-sync sets wait.
+    servers[1 - leading].program.signal(Signal::STOP);
+    let heartbeat = ReportMemberRequest {
+        broker_name: "broker-a",
+        store_id: "store",
+        broker_addr: "127.0.0.1:1000",
+        ha_server_addr: "127.0.0.1:2000",
+        ..ReportMemberRequest::default()
+    };
+    let hello = AgreeRequest {
+        step: "hello",
+        to: &format!("n{leading}"),
+        store: None,
+    };
+    let mut requests = vec![Command::request(request::CONTROLLER_GET_SYNC_STATE_DATA); FLOOD];
+    requests.extend(vec![
+        Command::request(request::CONTROLLER_GET_METADATA_INFO);
+        FLOOD
+    ]);
+    requests.push(Command::request_with(request::REPORT_MEMBER, &heartbeat));
+    requests.push(Command::request_with(request::AGREE, &hello));
+    let mut frames = Vec::new();
+    for (opaque, request) in (0..).zip(&mut requests) {
+        request.opaque = opaque;
+        frames.extend(request.to_frame());
+    }
+    let mut peer = servers[leading].peer();
+    peer.send(&frames);
+    for _ in &requests {
+        let answer = peer.answer();
+        let code = requests[answer.opaque as usize].code;
+        if code != request::CONTROLLER_GET_SYNC_STATE_DATA {
+            assert_eq!(
+                answer.code,
+                response::SUCCESS,
+                "{code}: {}",
+                answer.remark()
+            );
+        }
+    }
 }
 
 /// Reports as broker 0 until that is the master.

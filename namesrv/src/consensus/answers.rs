@@ -86,19 +86,19 @@ impl Consensus {
         .contains(&code)
     }
 
-    pub(crate) fn spawn_request(
+    pub(crate) fn serve(
         self: &Arc<Self>,
         request: Command,
         audit_record: Option<AuditedChange>,
         answers: &mut Answers<'_>,
     ) {
+        // Each late catalog read asks for the leader, so these come in floods. They need no task, and so no limit.
+        if request.code == request::CONTROLLER_GET_METADATA_INFO {
+            let success = Command::response_to(&request, response::SUCCESS);
+            return answers.answer(request.id(), self.controller_metadata(success));
+        }
         let responder = answers.later(request.id());
-        // Raft appends have their own limit, so that they cannot crowd out votes and heartbeats.
-        let permits = match request.ext.get("step") {
-            Some(step::APPEND) => &self.append_permits,
-            _ => &self.permits,
-        };
-        let Ok(permit) = permits.clone().try_acquire_owned() else {
+        let Some(permit) = self.lanes.enter(&request) else {
             return responder.refuse(response::SYSTEM_BUSY, crate::handler::OVERLOAD);
         };
         let consensus = self.clone();
@@ -127,7 +127,6 @@ impl Consensus {
             request::CLEAN_BROKER_DATA => {
                 self.handle_remove_request(request).await.map(|()| success)
             }
-            request::CONTROLLER_GET_METADATA_INFO => Ok(self.controller_metadata(success)),
             _ => Ok(success.with_body(self.sync_state(request).await?.to_wire())),
         }
     }

@@ -23,6 +23,7 @@ mod fixtures;
 mod foreign;
 mod health;
 mod heartbeats;
+mod lanes;
 mod log;
 pub(crate) mod machine;
 mod membership;
@@ -48,7 +49,7 @@ use minimq_remoting::{Client, ClientConfig, Credentials, RequestSigner};
 use openraft::{Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -109,8 +110,6 @@ impl Ending {
     }
 }
 
-const MAX_CONCURRENT_REQUESTS: usize = 64;
-
 pub(crate) struct Consensus {
     id: ServerId,
     raft_id: u64,
@@ -127,11 +126,7 @@ pub(crate) struct Consensus {
     heartbeat_received: tokio::sync::Notify,
     allows_unclean_election: bool,
     started: Instant,
-    /// Limits the concurrent requests, other than Raft appends and catalog requests.
-    permits: Arc<Semaphore>,
-    /// Limits the concurrent Raft appends. Appends are frequent, because the leader confirms its leadership with empty
-    /// ones for catalog reads. On a slow disk, they must not crowd out votes and broker heartbeats.
-    append_permits: Arc<Semaphore>,
+    lanes: lanes::Lanes,
     catalog_server: CatalogServer,
     leadership_check: tokio::sync::Mutex<Option<catalog::LeadershipCheck>>,
     stopped: CancellationToken,
@@ -203,8 +198,7 @@ impl Consensus {
             brokers: Mutex::new(brokers),
             allows_unclean_election: config.enable_elect_unclean_master,
             started: Instant::now(),
-            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
-            append_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
+            lanes: lanes::Lanes::new(),
             catalog_server: CatalogServer::new(checks_access),
             leadership_check: tokio::sync::Mutex::default(),
             stopped: CancellationToken::new(),

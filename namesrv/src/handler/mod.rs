@@ -361,7 +361,7 @@ impl Service for Handler {
                 Err(Refusal::With(code, remark)) => answers.refuse(request.id(), code, &remark),
                 _ => {
                     let audit_record = state.audit(&request, answers.connection());
-                    consensus.spawn_request(request, audit_record, answers);
+                    consensus.serve(request, audit_record, answers);
                 }
             };
         }
