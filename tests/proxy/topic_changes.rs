@@ -1,16 +1,23 @@
 //! Changes of topics and brokers reach a proxy with its next call, and new topics stay in one cluster.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
+use minimq_protocol::Command;
+use minimq_protocol::code::{request, response};
 use minimq_protocol::perm::{READ, WRITE};
 use minimq_proxy::code::*;
 use minimq_proxy::wire::*;
 use minimq_proxy::{Host, Proxy, Timings};
-use minimq_test_servers::LocalBroker;
+use minimq_test_servers::{LocalBroker, name_server};
 use minimq_testkit::Keys;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 
 use super::sdk::*;
 use super::{WAIT, cluster, start};
+use crate::broker_process::Wire;
 use crate::mqadmin::support::Lab;
 
 const MIB: usize = 1 << 20;
@@ -194,4 +201,64 @@ async fn a_new_topic_and_the_settings_of_a_group_stay_in_one_cluster() {
         .settings
         .unwrap();
     assert_eq!(settings.subscription.unwrap().fifo, Some(false));
+}
+
+/// Forwards connections to `server`, and holds back what the clients send while the gate is closed.
+async fn behind_gate(server: SocketAddr, is_open: watch::Receiver<bool>) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((near, _)) = listener.accept().await {
+            let (mut requests, mut to_client) = near.into_split();
+            let (mut answers, mut to_server) =
+                TcpStream::connect(server).await.unwrap().into_split();
+            tokio::spawn(async move { tokio::io::copy(&mut answers, &mut to_client).await });
+            let mut is_open = is_open.clone();
+            tokio::spawn(async move {
+                let mut bytes = [0; 4096];
+                while let Ok(len @ 1..) = requests.read(&mut bytes).await
+                    && is_open.wait_for(|is_open| *is_open).await.is_ok()
+                    && to_server.write_all(&bytes[..len]).await.is_ok()
+                {}
+            });
+        }
+    });
+    address
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_call_for_a_topic_waits_for_a_slow_registration() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = name_server(&Keys::name_server(folder.path()));
+    let (gate, is_open) = watch::channel(true);
+    let gated = behind_gate(server.local_addr(), is_open).await;
+    let keys = Keys::broker(&folder.path().join("store")).set("namesrvAddr", gated);
+    let broker = LocalBroker::start(keys).await;
+    let timings = Timings {
+        short_timeout: WAIT.0,
+        ..Timings::default()
+    };
+    let keys = Keys::proxy().set("namesrvAddr", server.local_addr());
+    let proxy = Proxy::start_embedded(&keys.config(), timings, &Host::default()).unwrap();
+    let sdk = Sdk::connect(&proxy.local_addr().to_string(), "one").await;
+    WAIT.until_async("the broker", async || {
+        !sdk.route("First").await.message_queues.is_empty()
+    })
+    .await;
+
+    gate.send_replace(false);
+    let slow_registration = tokio::task::spawn_blocking(move || {
+        // The broker waits briefly before each answer, so the proxy has its own before the last of these.
+        let create = Command::request(request::DESCRIBE_FOR_SDK)
+            .with_ext("topic", "Second")
+            .with_ext("create", "true");
+        let mut wire = Wire::connect(&broker.addr().to_string()).unwrap();
+        for _ in 0..3 {
+            assert_eq!(wire.call(&create).code, response::SUCCESS);
+        }
+        gate.send_replace(true);
+        (broker, gate)
+    });
+    is_ok(&sdk.route("Second").await.status);
+    slow_registration.await.unwrap();
 }

@@ -55,7 +55,7 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
             &broker.config.get(),
         )?;
     }
-    // If a topic is created below, the answer waits until it is fsynced and registered with the name servers.
+    // If a topic is created below, the answer waits until it is fsynced.
     let durability = broker
         .log
         .capture_durability()
@@ -125,13 +125,14 @@ fn describe(broker: &Arc<Broker>, request: &Command) -> Result<PendingResponse, 
     {
         answer.ext.push(LARGE_BATCH_FIELD, &bytes.to_string());
     }
-    Ok(match new_topic {
+    let answer = match new_topic {
         Some(_) => {
             PendingResponse::after(durability.for_change_ending_at(broker.log.end()), answer)
-                .and_registered(true)
         }
         None => answer.into(),
-    })
+    };
+    // The caller fetches the route next. So it also waits if another request has just created the topic.
+    Ok(answer.and_registered(header.creates))
 }
 
 /// `None` under a quota of rate: a batch of any size passes it, and all later sends then wait until it is paid for.

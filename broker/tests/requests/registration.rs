@@ -143,6 +143,28 @@ async fn a_slave_registers_without_its_topics() {
 }
 
 #[tokio::test]
+async fn a_request_to_create_a_topic_waits_for_the_registration_that_another_one_has_begun() {
+    const BRIEF_WAIT: Duration = Duration::from_millis(300);
+    let server = NameServer::default();
+    let handle = server.start();
+    let broker = Harness::start(&[&format!("namesrvAddr={}", handle.local_addr())]).await;
+    server.holds_registrations.store(true, Ordering::Relaxed);
+    let create = Command::request(request::DESCRIBE_FOR_SDK)
+        .with_ext("topic", "New")
+        .with_ext("create", "true");
+    for caller in ["first", "second"] {
+        let began = std::time::Instant::now();
+        assert_eq!(broker.call(create.clone()).await.code, response::SUCCESS);
+        assert!(began.elapsed() >= BRIEF_WAIT, "the {caller} has not waited");
+    }
+    server.holds_registrations.store(false, Ordering::Relaxed);
+    for (responder, answer) in server.held.lock().unwrap().drain(..) {
+        responder.respond(answer);
+    }
+    broker.stop().await;
+}
+
+#[tokio::test]
 async fn the_unregistration_waits_for_the_answer_to_the_last_registration() {
     let server = NameServer::default();
     let handle = server.start();

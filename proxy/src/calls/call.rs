@@ -287,6 +287,16 @@ impl Call {
         })
     }
 
+    /// Waits before the next attempt. Returns `false` at once if time is short, or the proxy is stopping.
+    pub(super) async fn back_off(&self) -> bool {
+        let backoff = self.context.timings.retry_backoff;
+        let may_retry = self.time_left() > 2 * backoff && !self.context.stopping.is_cancelled();
+        if may_retry {
+            sleep(backoff).await;
+        }
+        may_retry
+    }
+
     /// Waits for the retry backoff, and returns a fresh route for the next attempt. Returns `refusal` instead if the
     /// refusal is permanent, if time is short, or if the proxy is stopping.
     pub(crate) async fn backoff_and_refresh_route(
@@ -294,11 +304,7 @@ impl Call {
         topic: &str,
         refusal: Refusal,
     ) -> Result<Arc<Route>> {
-        if refusal.is_transient()
-            && self.time_left() > 2 * self.context.timings.retry_backoff
-            && !self.context.stopping.is_cancelled()
-        {
-            sleep(self.context.timings.retry_backoff).await;
+        if refusal.is_transient() && self.back_off().await {
             return Box::pin(self.fresh_route(topic)).await.map_err(|_| refusal);
         }
         // The codes up to `UNAUTHORIZED` blame the request or its credentials. Higher codes, such as "forbidden", "not

@@ -265,15 +265,11 @@ impl Call {
         ))
     }
 
-    /// Waits briefly for the route of a topic that the brokers have. Another call may just have created the topic, and
-    /// its registration at the name servers may still be under way.
+    /// Waits briefly for the route of a topic that the brokers have. They answer before its registration has ended, if
+    /// a name server is slow.
     async fn wait_for_new_route(&self, topic: &str) -> Result<Option<Arc<Route>>> {
-        let (wait, backoff) = (
-            self.with_short_timeout(),
-            self.context.timings.retry_backoff,
-        );
-        while wait.time_left() > 2 * backoff {
-            tokio::time::sleep(backoff).await;
+        let wait = self.with_short_timeout();
+        while wait.back_off().await {
             self.context.routes.invalidate(topic);
             let route = self.fresh_route(topic).await?;
             if !route.brokers.is_empty() {
