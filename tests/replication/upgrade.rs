@@ -239,3 +239,20 @@ async fn an_older_master_is_refused_by_name_and_its_store_opens() {
     heard.until(&["first"]);
     assert_eq!(heard.end().await.len(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the broker of a release before the last"]
+async fn an_older_slave_is_refused_by_name_until_it_is_upgraded() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = name_server(&Keys::name_server(folder.path()));
+    let (address, store) = (server.local_addr().to_string(), folder.path().join("slave"));
+    let master = start(TODAY, &folder.path().join("master"), &address, &[]);
+    let as_slave = ["brokerRole=SLAVE", "brokerId=1"];
+    let mut old = start(&released(), &store, &address, &as_slave);
+    for broker in [&master, &old] {
+        broker.wait_for_output("the slave at 127.0.0.1 runs mini-MQ 0.1.6, and");
+    }
+
+    old.stop();
+    start(TODAY, &store, &address, &as_slave).wait_for_output("has caught up");
+}

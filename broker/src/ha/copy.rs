@@ -160,7 +160,7 @@ impl Protocol {
     ) -> Result<(), ConnectionError> {
         match self {
             Self::Blocks(_) => send_offset(stream, offset).await?,
-            Self::Frames { .. } => send(stream, &Frame::StartAt(offset)).await?,
+            Self::Frames { .. } => send(stream, &Frame::start_at(offset)).await?,
         }
         Ok(())
     }

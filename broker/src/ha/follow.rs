@@ -354,7 +354,9 @@ impl Follower<'_> {
         }
         let master_log = joined?;
         if let Some(log) = &master_log {
-            self.replication.check_release(&master.clients, log).await?;
+            self.replication
+                .check_master_release(&master.clients, log)
+                .await?;
         }
         // A configured role says that a restored store is meant to follow. An election does not.
         let restore_check = self.replication.refuse_if_restored(master_log.as_ref());

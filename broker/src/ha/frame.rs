@@ -22,7 +22,7 @@
 //! |---|---|---|---|---|---|
 //! | 1 [`Join`] | slave | 1 if it needs a snapshot | 1 if it wants the users | size of its log files | its name, account and signature |
 //! | 2 [`MasterLog`] | master | first offset of the log | its end | bits 0 and 1: role; bits 2 to 4: `MasterFeatures` | epochs |
-//! | 3 [`Frame::StartAt`] | slave | first offset that it wants | | | |
+//! | 3 [`Frame::StartAt`] | slave | first offset that it wants | 1 if it runs 0.2.0 or later | | |
 //! | 4 [`Data`] | master | offset | confirmed offset | time | a part of the log; empty: a heartbeat |
 //! | 5 [`Frame::Ack`] | slave | end of its log | offset below which it would delete its log, or 0 | time of the last data | |
 //! | 6 [`Frame::Refuse`] | master | | | | why the slave is refused |
@@ -152,7 +152,11 @@ pub(super) enum Frame {
     /// A `Join`, with the signature of the slave's account over the challenge and the `Join`.
     Join(Join, Proof),
     MasterLog(MasterLog),
-    StartAt(i64),
+    StartAt {
+        offset: i64,
+        /// The slave runs 0.2.0 or later, so the master need not ask for its release.
+        is_recent: bool,
+    },
     Data(Data),
     Ack {
         end: i64,
@@ -218,6 +222,13 @@ impl Join {
 }
 
 impl Frame {
+    pub(super) fn start_at(offset: i64) -> Self {
+        Self::StartAt {
+            offset,
+            is_recent: true,
+        }
+    }
+
     pub(super) fn encode(&self) -> ([u8; HEADER_LEN], Bytes) {
         let (kind, a, b, c, payload) = match self {
             Self::Join(join, proof) => {
@@ -249,7 +260,9 @@ impl Frame {
                     + i64::from(log.features.is_recent) * IS_RECENT;
                 (2, log.first, log.end, role + features, payload.freeze())
             }
-            Self::StartAt(at) => (3, *at, 0, 0, Bytes::new()),
+            Self::StartAt { offset, is_recent } => {
+                (3, *offset, (*is_recent).into(), 0, Bytes::new())
+            }
             Self::Data(data) => (4, data.at, data.confirmed, data.time, data.bytes.clone()),
             Self::Ack {
                 end,
@@ -340,7 +353,10 @@ impl Frame {
                     _ => Some(BrokerRole::AsyncMaster),
                 },
             }),
-            3 => Self::StartAt(a),
+            3 => Self::StartAt {
+                offset: a,
+                is_recent: b == 1,
+            },
             4 => Self::Data(Data {
                 at: a,
                 confirmed: b,

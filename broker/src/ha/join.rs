@@ -12,7 +12,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minimq_protocol::header::MINIMQ_VERSION;
 use minimq_protocol::replication::release;
 use minimq_protocol::wire::signature::Proof;
 use minimq_store::{EpochsContent, Member, StoreError, StoreRole};
@@ -24,7 +23,7 @@ use super::exchange::{
 use super::frame::{Challenge, Frame, Greeting, Join, MasterFeatures, MasterLog};
 use super::slave_access::{SlaveAccount, may_replicate};
 use super::{Replication, blocking};
-use crate::base::{LogStream, Target, may_block};
+use crate::base::{LogStream, may_block};
 
 /// A mini-MQ master sends its greeting at once, and a RocketMQ 4.9.8 master sends none. After this time, the slave
 /// assumes a RocketMQ master.
@@ -119,31 +118,6 @@ impl Replication {
         }
     }
 
-    /// Refuses a master that is older than the previous release. One that does not tell its release is judged by its
-    /// frames, which are the same since 0.1.5.
-    pub(super) async fn check_release(
-        &self,
-        master: &str,
-        log: &MasterLog,
-    ) -> Result<(), JoinError> {
-        if log.features.is_recent {
-            return Ok(());
-        }
-        let stats = self
-            .peers
-            .runtime_info(Target::new(master, self.timings.handshake_step))
-            .await;
-        let release = match stats
-            .ok()
-            .and_then(|mut stats| stats.remove(MINIMQ_VERSION))
-        {
-            Some(release) if release::is_too_old(&release) => release,
-            _ if !log.features.checks_forwarded => release::BEFORE_0_1_5.to_owned(),
-            _ => return Ok(()),
-        };
-        Err(JoinError::Refused(release::too_old("it", &release)))
-    }
-
     /// Returns the slave's start offset and its account. A refused slave is sent the reason.
     pub(super) async fn admit(
         &self,
@@ -198,7 +172,13 @@ impl Replication {
         };
         send(writer, &Frame::MasterLog(master_log)).await?;
         let start_offset = match frames.next(reader, self.timings.handshake_step).await? {
-            Frame::StartAt(at) => at,
+            Frame::StartAt { offset, is_recent } => {
+                if !is_recent {
+                    self.check_slave_release(peer, join.member.broker_id)
+                        .await?;
+                }
+                offset
+            }
             Frame::LacksConfirmed(at) => {
                 may_block(|| self.handle_missing_confirmed_records(peer, at));
                 return Err(ConnectionError::Closed.into());

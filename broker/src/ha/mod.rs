@@ -17,6 +17,7 @@ mod join;
 mod machine_health;
 mod majority;
 mod master;
+mod old_peers;
 mod plain;
 pub(crate) mod port;
 mod promotion;

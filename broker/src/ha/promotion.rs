@@ -326,7 +326,7 @@ impl Replication {
         })
     }
 
-    async fn other_members(&self) -> BTreeMap<i64, String> {
+    pub(super) async fn other_members(&self) -> BTreeMap<i64, String> {
         let mut others = members_of_set(&*self.peers, &self.config.to_arc()).await;
         others.retain(|_, address| *address != self.identity.address_in_routes(&self.config.get()));
         others

@@ -189,7 +189,11 @@ impl Replication {
         let end = local.end;
         write(Frame::MasterLog(local)).await?;
         let mut frames = FrameReader::default();
-        let Ok(Frame::StartAt(mut at @ 0..)) = frames.next(&mut reading, TIMEOUT).await else {
+        let Ok(Frame::StartAt {
+            offset: mut at @ 0..,
+            ..
+        }) = frames.next(&mut reading, TIMEOUT).await
+        else {
             return Ok(());
         };
         let sending = async {

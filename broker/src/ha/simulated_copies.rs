@@ -301,7 +301,7 @@ impl World {
                 link.to_slave
                     .push_back(encode_frame(&Frame::MasterLog(master_log)));
             }
-            Frame::StartAt(at) => link.sent = Some(at),
+            Frame::StartAt { offset, .. } => link.sent = Some(offset),
             Frame::Ack { end, .. } => {
                 assert!(
                     Some(end) <= link.sent,
@@ -338,7 +338,7 @@ impl World {
                     link.compare_len,
                 );
                 start.map(|start| {
-                    let start_at = Frame::StartAt(start.from);
+                    let start_at = Frame::start_at(start.from);
                     link.to_master.push_back(encode_frame(&start_at));
                     link.copy = Some(CopyState {
                         start,

@@ -92,7 +92,7 @@ fn frame() -> impl Strategy<Value = Frame> {
         users,
         Just(Frame::Restore),
         master_log,
-        any::<i64>().prop_map(Frame::StartAt),
+        any::<(i64, bool)>().prop_map(|(offset, is_recent)| Frame::StartAt { offset, is_recent }),
         any::<i64>().prop_map(Frame::LacksConfirmed),
         data,
         any::<(i64, i64, i64)>().prop_map(|(end, wants_to_delete, time)| Frame::Ack {
