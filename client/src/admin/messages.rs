@@ -45,6 +45,20 @@ pub struct MessageLookup<'a> {
     pub end_ms: i64,
 }
 
+impl<'a> MessageLookup<'a> {
+    /// Looks for the copies of the message with this unique id, at any time.
+    #[must_use]
+    pub fn of_id(topic: &'a str, id: &'a str) -> Self {
+        Self {
+            topic,
+            key: id,
+            max: UNIQUE_KEY_LIMIT,
+            begin_ms: 0,
+            end_ms: i64::MAX,
+        }
+    }
+}
+
 /// Selects messages in a pull.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expression<'a> {
@@ -155,15 +169,9 @@ impl Admin {
 
     /// All copies of the message with this unique id.
     pub async fn copies_by_unique_id(&self, topic: &str, id: &str) -> Result<Vec<Delivery>> {
-        let lookup = MessageLookup {
-            topic,
-            key: id,
-            max: UNIQUE_KEY_LIMIT,
-            begin_ms: 0,
-            end_ms: i64::MAX,
-        };
         let is_unique_id = true;
-        self.query(lookup, is_unique_id).await
+        self.query(MessageLookup::of_id(topic, id), is_unique_id)
+            .await
     }
 
     /// Queries one broker for the messages with a key (12). With `is_unique_id`, the key is a unique id.

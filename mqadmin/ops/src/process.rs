@@ -39,6 +39,15 @@ pub fn capture<T: Send>(command: impl FnOnce() -> T + Send) -> (T, Captured) {
     joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
+/// Starts a thread that reads the command's input. For a captured command, it has no standard input either.
+pub fn spawn_reader(read: impl FnOnce() + Send + 'static) {
+    let captured = is_captured().then(Captured::default);
+    std::thread::spawn(move || {
+        CAPTURED.set(captured);
+        read();
+    });
+}
+
 pub fn is_captured() -> bool {
     CAPTURED.with_borrow(Option::is_some)
 }

@@ -12,6 +12,7 @@ use minimq_ops::operations::sending::with_keys_and_tag;
 use minimq_ops::options::times;
 use minimq_ops::options::times::Moment;
 use minimq_ops::options::values::{OrEmpty, WrongValue, check_range, within};
+use minimq_ops::process;
 use minimq_protocol::message::dedup::DEDUP_ID;
 use serde::de::IgnoredAny;
 use tokio::sync::mpsc;
@@ -34,7 +35,7 @@ pub(crate) fn spawn_reader(
     read: impl FnOnce(&MessageSink) -> Result<(), Failure> + Send + 'static,
 ) -> Messages {
     let (sink, messages) = mpsc::channel(MAX_CHUNK_MESSAGES);
-    std::thread::spawn(move || {
+    process::spawn_reader(move || {
         if let Err(failure) = read(&sink) {
             let _ = sink.blocking_send(Err(failure));
         }

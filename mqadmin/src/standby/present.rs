@@ -10,9 +10,6 @@ use minimq_protocol::message::crc::body_crc;
 use minimq_protocol::message::properties::name as property;
 use minimq_protocol::message::timer::added;
 
-/// How many stored copies of one id are compared.
-const MAX_COPIES: i32 = 32;
-
 /// What identifies a message of the lost site.
 pub(super) struct Candidate {
     pub(super) log_offset: i64,
@@ -41,13 +38,7 @@ impl Candidate {
         };
         for (_, addr) in brokers {
             for topic in self.waits_in.into_iter().chain([self.topic.as_str()]) {
-                let lookup = MessageLookup {
-                    topic,
-                    key: id,
-                    max: MAX_COPIES,
-                    begin_ms: 0,
-                    end_ms: i64::MAX,
-                };
+                let lookup = MessageLookup::of_id(topic, id);
                 let is_unique_id = true;
                 let copies = cx.admin.query_at(addr, lookup, is_unique_id).await?;
                 if copies.iter().any(|copy| self.is_same_as(copy)) {
