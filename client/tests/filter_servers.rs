@@ -158,7 +158,7 @@ async fn a_restarted_filter_server_gets_the_filter_again_at_once() {
     send(&client, "again", 1..5).await;
     WAIT.until_async("it filters", async || lengths(&seen) == even(5))
         .await;
-    // It has the same address, but no filter, so it answers pulls with `upload first`.
+    // It has the same address, but no filter, so it asks for an upload at each pull.
     server.stop(Duration::ZERO).await;
     let server = cluster.filter_server_at(port).await;
     send(&client, "again", 5..9).await;

@@ -38,6 +38,7 @@ mod handler;
 mod loaded;
 mod metrics;
 mod pull;
+mod refusal;
 mod registration;
 mod repository;
 pub mod server;

@@ -15,6 +15,7 @@ use minimq_protocol::header::{
 use minimq_protocol::message::split_records;
 use minimq_protocol::message::sys_flag::pull as pull_flag;
 use minimq_protocol::name::FILTERSRV_CONSUMER_GROUP;
+use minimq_protocol::refusal::RefusalKind;
 use minimq_protocol::{Command, SerializeType};
 use minimq_remoting::{Answers, Responder};
 use tokio_util::sync::CancellationToken;
@@ -23,6 +24,7 @@ use crate::active_filter::{ActiveFilter, FilterKey};
 use crate::batch::BatchEnd;
 use crate::filter_registry::FilterChoice;
 use crate::flow::PullPermit;
+use crate::refusal::refuse;
 use crate::state::State;
 
 const MAX_LONG_POLL: Duration = Duration::from_secs(19);
@@ -56,6 +58,7 @@ struct Pull {
 struct Answer {
     code: i32,
     remark: Option<String>,
+    kind: Option<RefusalKind>,
     header: Option<PullMessageResponse>,
     records: Vec<Bytes>,
 }
@@ -65,6 +68,7 @@ impl Answer {
         Self {
             code,
             remark: Some(remark),
+            kind: None,
             header: None,
             records: Vec::new(),
         }
@@ -99,6 +103,7 @@ impl PullProgress {
         Answer {
             code,
             remark: None,
+            kind: None,
             header: Some(header),
             records,
         }
@@ -221,6 +226,9 @@ fn parse(command: &Command, connection_id: u64, rights: &Rights) -> Result<Pull,
 }
 
 fn respond(responder: Responder, mut answer: Answer, permit: PullPermit) {
+    if answer.kind.is_some() {
+        return refuse(responder, answer.remark.unwrap_or_default(), answer.kind);
+    }
     // The records are slices of one buffer, whose bytes must stay counted while they wait to be sent. Attach the permit
     // to the largest slice, because short ones are copied and dropped at once.
     if let Some(largest) = answer.records.iter_mut().max_by_key(|part| part.len()) {
@@ -325,13 +333,13 @@ async fn filter_for(state: &State, pull: &Pull) -> Result<Arc<ActiveFilter>, Ans
             return Ok(filter);
         }
         if tokio::time::timeout_at(deadline, uploaded).await.is_err() {
-            return Err(Answer::error(missing_filter_remark(&choice, &pull.key)));
+            return Err(missing_filter(&choice, &pull.key));
         }
     }
 }
 
-fn missing_filter_remark(choice: &FilterChoice, key: &FilterKey) -> String {
-    match choice {
+fn missing_filter(choice: &FilterChoice, key: &FilterKey) -> Answer {
+    let remark = match choice {
         FilterChoice::NotFetched(reason) => {
             let reason = reason
                 .as_deref()
@@ -350,6 +358,14 @@ fn missing_filter_remark(choice: &FilterChoice, key: &FilterKey) -> String {
         FilterChoice::None(None) | FilterChoice::Filter(_) => {
             format!("Find Filter class failed, not registered, upload first, {key}")
         }
+    };
+    let needs_upload = !matches!(
+        choice,
+        FilterChoice::NotFetched(_) | FilterChoice::None(Some(_))
+    );
+    Answer {
+        kind: needs_upload.then_some(RefusalKind::FilterMissing),
+        ..Answer::error(remark)
     }
 }
 

@@ -14,6 +14,7 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::message::sys_flag::pull as pull_flag;
 use minimq_protocol::name::{FILTERSRV_CONSUMER_GROUP, SELF_TEST_TOPIC};
+use minimq_protocol::remark::Remark;
 use minimq_remoting::{CallError, Client, Connection, Credentials, RequestSigner};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -226,7 +227,7 @@ impl Registration {
         };
         let command = Command::request_with(request::PULL_MESSAGE, &header);
         if let Ok(answer) = connection.call(command, TIMEOUT).await
-            && answer.remark().contains("AclException")
+            && Remark::parse(answer.remark()).denial(answer.code).is_some()
         {
             tracing::error!(
                 remark = answer.remark(),

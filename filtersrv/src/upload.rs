@@ -5,17 +5,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use minimq_filter_engine::FilterHash;
+use minimq_filter_engine::{CompileError, FilterHash};
 use minimq_protocol::Command;
 use minimq_protocol::code::response;
 use minimq_protocol::header::RegisterMessageFilterClassRequest;
 use minimq_protocol::message::crc::body_crc;
+use minimq_protocol::refusal::RefusalKind;
 use minimq_remoting::{Answers, Connection, Responder};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::active_filter::FilterKey;
 use crate::compiler::Compilation;
 use crate::filter_registry::UploadInfo;
+use crate::refusal::refuse;
 use crate::repository::register_class;
 use crate::state::State;
 
@@ -151,12 +153,12 @@ async fn process_upload(state: &State, upload: Upload, responder: Responder) {
     .await
     {
         Ok(Ok(())) => respond_success(responder),
-        Ok(Err(remark)) => responder.refuse(response::SYSTEM_ERROR, &remark),
+        Ok(Err(NotInstalled { remark, kind })) => refuse(responder, remark, kind),
         Err(_timed_out) => {
             let remark = format!(
                 "compiling, upload again: the module {hash} is not compiled after {wait:?}"
             );
-            responder.refuse(response::SYSTEM_ERROR, &remark);
+            refuse(responder, remark, Some(RefusalKind::FilterPending));
             // The filter is still put in use once it is compiled.
             let _ = install_when_compiled(state, &upload, info, &mut compilation).await;
         }
@@ -183,13 +185,18 @@ pub(crate) async fn hash_of(body: &Bytes) -> FilterHash {
     }
 }
 
-/// The error is the text for the consumer.
+/// What the consumer is told about an upload that has failed.
+struct NotInstalled {
+    remark: String,
+    kind: Option<RefusalKind>,
+}
+
 async fn install_when_compiled(
     state: &State,
     upload: &Upload,
     mut info: UploadInfo,
     compilation: &mut Compilation,
-) -> Result<(), String> {
+) -> Result<(), NotInstalled> {
     let compiled = compilation.wait().await;
     let (key, class_name) = (&upload.key, &upload.class_name);
     let now = Instant::now();
@@ -211,7 +218,12 @@ async fn install_when_compiled(
         drop(registry);
         tracing::warn!(%key, %class_name, reason, "upload refused");
         let remark = format!("registerFilterClass error: {reason}, {key} ClassName: {class_name}");
-        return Err(remark.chars().take(MAX_REMARK_CHARS).collect());
+        // A module that has compiled lacks only room in the registry.
+        let may_succeed_later = matches!(compiled, Ok(_) | Err(CompileError::Busy(_)));
+        return Err(NotInstalled {
+            remark: remark.chars().take(MAX_REMARK_CHARS).collect(),
+            kind: may_succeed_later.then_some(RefusalKind::FilterPending),
+        });
     }
     let hashes = registry.recent_hashes(key, now);
     drop(registry);

@@ -59,6 +59,7 @@ pub mod name;
 pub mod perm;
 #[warn(missing_docs)]
 pub mod refusal;
+pub mod remark;
 pub mod replication;
 pub mod report;
 pub mod settings;

@@ -1,4 +1,4 @@
-//! Machine-readable reasons why a broker refused a request. The reason is sent in the answer's header field `refusal`,
+//! Machine-readable reasons why a server refused a request. The reason is sent in the answer's header field `refusal`,
 //! in addition to the result code and the remark. RocketMQ does not send it.
 
 use crate::Command;
@@ -58,9 +58,13 @@ pub enum RefusalKind {
     FixedKey,
     /// The broker cannot read its archive.
     ArchiveUnreadable,
+    /// A filter server lacks the filter of a pull. Upload it, and pull again.
+    FilterMissing,
+    /// A filter server cannot use the uploaded filter yet, because it is busy or still compiles it. Upload it again.
+    FilterPending,
 }
 
-const NAMES: [(RefusalKind, &str); 21] = [
+const NAMES: [(RefusalKind, &str); 23] = [
     (RefusalKind::NotMaster, "notMaster"),
     (RefusalKind::Stopping, "stopping"),
     (RefusalKind::DiskFull, "diskFull"),
@@ -82,6 +86,8 @@ const NAMES: [(RefusalKind, &str); 21] = [
     (RefusalKind::UnknownKey, "unknownKey"),
     (RefusalKind::FixedKey, "fixedKey"),
     (RefusalKind::ArchiveUnreadable, "archiveUnreadable"),
+    (RefusalKind::FilterMissing, "filterMissing"),
+    (RefusalKind::FilterPending, "filterPending"),
 ];
 
 impl RefusalKind {

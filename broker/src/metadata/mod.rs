@@ -29,7 +29,6 @@ use crate::statistics::Stats;
 
 pub(crate) use new_topics::Wanted;
 pub(crate) use new_topics::retry_topic_flag;
-pub(crate) use permissions::FAQ;
 pub(crate) use registration::{REGISTRATION_WAIT, Registration};
 pub(crate) use retention_reduction::{RetentionReduction, changes_retention};
 pub(crate) use topics::change_attributes;

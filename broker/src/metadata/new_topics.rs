@@ -8,6 +8,7 @@ use minimq_protocol::body::TopicConfig;
 use minimq_protocol::catalog::entries::TopicEntry;
 use minimq_protocol::catalog::setting::Kind;
 use minimq_protocol::code::response;
+use minimq_protocol::remark::FAQ_LINK;
 use minimq_protocol::{name, perm};
 
 use super::Metadata;
@@ -53,7 +54,7 @@ impl Metadata {
             return self.topic_or_create(requested.topic, queues, perm::READ | perm::WRITE, flag);
         }
         let remark = format!(
-            "topic[{}] not exist, apply first please!\nSee http://rocketmq.apache.org/docs/faq/ for further details.",
+            "topic[{}] not exist, apply first please!{FAQ_LINK}",
             requested.topic
         );
         Err(Refusal::new(response::TOPIC_NOT_EXIST, remark))

@@ -6,15 +6,13 @@ use std::sync::Arc;
 
 use minimq_protocol::body::SubscriptionGroupConfig;
 use minimq_protocol::code::response;
+use minimq_protocol::remark::FAQ_LINK;
 use minimq_protocol::{name, perm};
 
 use crate::base::{Refusal, check_length};
 use crate::config::BrokerConfig;
 
 use super::Metadata;
-
-/// The suffix that RocketMQ appends to many remarks.
-pub(crate) const FAQ: &str = "\nSee http://rocketmq.apache.org/docs/faq/ for further details.";
 
 impl Metadata {
     /// Checks that the group may consume from this queue now, and returns the group's settings. May auto-create the
@@ -34,7 +32,7 @@ impl Metadata {
         }
         self.log.refuse_while_damaged()?;
         let settings = self.group_or_create(group).ok_or_else(|| {
-            let remark = format!("subscription group [{group}] does not exist, {FAQ}");
+            let remark = format!("subscription group [{group}] does not exist, {FAQ_LINK}");
             self.missing_group_refusal(group, remark)
         })?;
         if !settings.consume_enable {
@@ -46,7 +44,7 @@ impl Metadata {
         let topic_config = self.topics.get(topic).ok_or_else(|| {
             Refusal::new(
                 response::TOPIC_NOT_EXIST,
-                format!("topic[{topic}] not exist, apply first please! {FAQ}"),
+                format!("topic[{topic}] not exist, apply first please! {FAQ_LINK}"),
             )
         })?;
         if !perm::is_readable(topic_config.perm) {
@@ -82,9 +80,7 @@ impl Metadata {
     }
 
     pub(crate) fn group_missing(&self, group: &str) -> Refusal {
-        let remark = format!(
-            "subscription group not exist, {group} \nSee http://rocketmq.apache.org/docs/faq/ for further details."
-        );
+        let remark = format!("subscription group not exist, {group} {FAQ_LINK}");
         self.missing_group_refusal(group, remark)
     }
 }

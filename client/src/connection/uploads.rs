@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use minimq_protocol::code::response;
+use minimq_protocol::refusal::RefusalKind;
 
 use crate::connection::core::Core;
 use crate::connection::fan_out::{self, PendingRequest, check_accepted};
@@ -18,8 +19,6 @@ use crate::message::filter::FilterUpload;
 
 /// Time limit of an upload, during which the server compiles the filter.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// A filter server that is still compiling the filter answers with an error whose text contains these words.
-const UPLOAD_AGAIN: &str = "upload again";
 
 impl Core {
     /// Uploads the filter to all filter servers of its topic. Once one server has answered, waits only briefly for the
@@ -124,8 +123,6 @@ impl Core {
 /// busy, cannot be reached, or is still compiling.
 fn is_permanent_refusal(error: &Error) -> bool {
     error.is_access_failure()
-        || matches!(
-            error,
-            Error::Refused { code: response::SYSTEM_ERROR, remark, .. } if !remark.contains(UPLOAD_AGAIN)
-        )
+        || error.code() == Some(response::SYSTEM_ERROR)
+            && error.refusal_kind() != Some(RefusalKind::FilterPending)
 }

@@ -1,6 +1,7 @@
 //! [`ErrorKind`]: groups the client's errors into categories that an application can act on.
 
 use minimq_protocol::code::response;
+use minimq_protocol::remark::{Denial, Remark};
 use minimq_remoting::{CallError, SendError};
 
 use crate::error::Error;
@@ -44,9 +45,11 @@ impl Error {
             | Self::Interrupted { source }
             | Self::TransactionLeftOpen { source }
             | Self::CommitLost { source, .. } => source.kind(),
-            Self::Refused { code, remark, .. } => {
-                access_failure(*code, remark).unwrap_or_else(|| kind_of_code(*code))
-            }
+            Self::Refused { code, remark, .. } => match Remark::parse(remark).denial(*code) {
+                Some(Denial::Unauthenticated) => ErrorKind::Unauthenticated,
+                Some(Denial::NoPermission) => ErrorKind::PermissionDenied,
+                None => kind_of_code(*code),
+            },
             Self::NoNameServer
             | Self::Name(_)
             | Self::Message { .. }
@@ -92,37 +95,6 @@ impl Error {
             ErrorKind::Unauthenticated | ErrorKind::PermissionDenied
         )
     }
-}
-
-/// `None` unless access control has refused the request. Brokers use the same result codes for transient failures, so
-/// only the remark tells the two apart.
-fn access_failure(code: i32, remark: &str) -> Option<ErrorKind> {
-    let has_any = |parts: &[&str]| parts.iter().any(|part| remark.contains(part));
-    let mentions_exception = has_any(&[
-        "AclException: ",
-        "AuthenticationException: ",
-        "AuthorizationException: ",
-    ]);
-    let is_about_access = match code {
-        response::SYSTEM_ERROR => mentions_exception,
-        // RocketMQ 5 leaves out the name of the exception.
-        response::NO_PERMISSION => {
-            mentions_exception
-                || remark.starts_with("User:")
-                || has_any(&[
-                    "check signature failed",
-                    "username cannot be null",
-                    "only a Super user",
-                ])
-        }
-        _ => false,
-    };
-    let lacks_permission = has_any(&["no permission", " permission for ", "only a Super user"]);
-    is_about_access.then_some(if lacks_permission {
-        ErrorKind::PermissionDenied
-    } else {
-        ErrorKind::Unauthenticated
-    })
 }
 
 fn kind_of_code(code: i32) -> ErrorKind {

@@ -62,7 +62,7 @@ pub enum Error {
         source: CallError,
     },
     /// The topic is unknown to the name servers, and no broker creates topics automatically.
-    #[error("no name server knows topic {topic}: {}", replace_faq_link(.remark))]
+    #[error("no name server knows topic {topic}: {}", show_remark(.remark))]
     TopicNotFound {
         /// The topic.
         topic: String,
@@ -156,7 +156,7 @@ pub enum Error {
     #[error(
         "{addr} answered code {code} ({}): {}",
         response::name(*.code).unwrap_or("unknown"),
-        replace_faq_link(.remark)
+        show_remark(.remark)
     )]
     Refused {
         /// The server's address.
@@ -364,14 +364,12 @@ pub enum Error {
     AlreadyCommitted,
 }
 
-/// Replaces the link to RocketMQ's FAQ with our error reference. Servers keep RocketMQ's remarks verbatim for
-/// compatibility with stock clients.
-fn replace_faq_link(remark: &str) -> String {
-    match remark.split_once("\nSee http://rocketmq.apache.org/docs/faq/ for further details.") {
-        Some((before, after)) => format!(
-            "{}; see docs/reference/errors.md of mini-MQ{after}",
-            before.trim_end_matches([' ', ',', '!'])
-        ),
+/// Refers to our reference of errors where a remark refers to RocketMQ's.
+fn show_remark(remark: &str) -> String {
+    match minimq_protocol::remark::around_faq_link(remark) {
+        Some((before, after)) => {
+            format!("{before}; see docs/reference/errors.md of mini-MQ{after}")
+        }
         None => remark.to_owned(),
     }
 }

@@ -18,6 +18,7 @@ use minimq_protocol::header::{
 };
 use minimq_protocol::json::Flavour;
 use minimq_protocol::message::{RecordFields, crc};
+use minimq_protocol::refusal::{self, RefusalKind};
 use minimq_protocol::{Command, perm};
 use minimq_remoting::{
     Answers, Connection, Responder, Server, ServerConfig, ServerHandle, ServerTls, Service,
@@ -400,8 +401,9 @@ impl Service for Serving {
 impl State {
     /// The default answer. `None` for a pull, which is held.
     fn usual(&self, command: &Command) -> Option<Command> {
-        let refusal = |remark: &str| {
-            Some(Command::response_to(command, response::SYSTEM_ERROR).with_remark(remark))
+        let refusal = |kind: RefusalKind| {
+            let answer = Command::response_to(command, response::SYSTEM_ERROR);
+            Some(answer.with_ext(refusal::FIELD, kind.name()))
         };
         let done = Command::response_to(command, response::SUCCESS);
         let answer = match command.code {
@@ -439,7 +441,7 @@ impl State {
                 let mut refused = self.refused_uploads.lock();
                 if *refused > 0 {
                     *refused -= 1;
-                    return refusal("compiling, upload again: not compiled after 4 s");
+                    return refusal(RefusalKind::FilterPending);
                 }
                 *self.wants_upload.lock() = false;
                 done
@@ -448,7 +450,7 @@ impl State {
                 let topic = command.ext.get("topic");
                 let retries = topic.is_some_and(|topic| topic.starts_with('%'));
                 if *self.wants_upload.lock() && !retries {
-                    return refusal("Find Filter class failed, not registered, upload first, t@g");
+                    return refusal(RefusalKind::FilterMissing);
                 }
                 return None;
             }

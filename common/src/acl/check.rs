@@ -20,6 +20,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::response;
 use minimq_protocol::gateway::Source;
 use minimq_protocol::header::SdkCaller;
+use minimq_protocol::remark::ACL_EXCEPTION;
 use minimq_protocol::wire::signature::{ACCESS_KEY, Proof, SIGNATURE};
 
 use super::entry::{Decision, Entry, ResourceKind, ResourcePattern};
@@ -30,7 +31,7 @@ use super::plain::actions_of;
 use super::policy::{AccessQuery, PolicyType};
 use super::right::{Actions, PlainRequirement, Right, Target};
 use super::rules::{Account, Rules};
-use super::{AccessControl, AclError, Pass, REMARK_PREFIX, Request, TRACE_TOPIC};
+use super::{AccessControl, AclError, Pass, Request, TRACE_TOPIC};
 
 /// A client-supplied name is truncated to this length in a refusal.
 const MAX_ECHOED_NAME_CHARS: usize = 300;
@@ -123,7 +124,7 @@ impl Denied {
     /// The remark of the answer. It starts with the name of a Java exception class, which clients look for.
     #[must_use]
     pub fn remark(&self) -> String {
-        format!("{REMARK_PREFIX}{self}")
+        format!("{ACL_EXCEPTION}{self}")
     }
 }
 

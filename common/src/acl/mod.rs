@@ -59,6 +59,7 @@ pub use files::{AclFileError, FileVersion, Poll};
 pub use initial_users::{ConfiguredUsers, create_initial_users};
 pub use level::{AccessLevel, is_retry_or_dlq_topic};
 use minimq_protocol::code::response;
+use minimq_protocol::remark::ACL_EXCEPTION;
 use minimq_protocol::wire::signature::Proof;
 pub use needs::{
     BROKER_ADMIN_CODES, Need, Needs, REQUIRED_RIGHTS, Requirement, RequirementRow, Resource,
@@ -89,8 +90,6 @@ pub const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
 /// The ext field that carries [`AccessControl::digest`] in the answer to `GET_BROKER_CLUSTER_ACL_INFO`. RocketMQ does
 /// not send it.
 pub const DIGEST_FIELD: &str = "accountsDigest";
-
-const REMARK_PREFIX: &str = "org.apache.rocketmq.acl.common.AclException: ";
 
 /// The access-control settings of a server.
 #[derive(Debug, Clone)]
@@ -154,7 +153,7 @@ impl AclError {
     /// The remark of the answer. It starts with the name of a Java exception class, which clients look for.
     #[must_use]
     pub fn remark(&self) -> String {
-        format!("{REMARK_PREFIX}{self}")
+        format!("{ACL_EXCEPTION}{self}")
     }
 }
 

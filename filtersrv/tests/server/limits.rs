@@ -145,8 +145,7 @@ async fn an_upload_that_compiles_slowly_must_be_repeated_and_is_then_accepted() 
     let server = filter_server(&broker.addr(), &["filterCompileWait=1"]).await;
     let member = Member::new(server.local_addr(), "CG", "T");
     let module = large(1);
-    let (code, remark) = member.upload(&module).await;
-    assert_eq!(code, response::SYSTEM_ERROR);
+    let remark = member.upload_is_pending(&module).await;
     assert!(
         remark.starts_with("compiling, upload again: the module "),
         "{remark}"

@@ -12,6 +12,7 @@ use minimq_protocol::header::PullMessageRequest;
 use minimq_protocol::message::RecordFields;
 use minimq_protocol::message::properties::PropertiesBuf;
 use minimq_protocol::message::sys_flag::pull as pull_flag;
+use minimq_protocol::refusal::RefusalKind;
 use parking_lot::Mutex;
 
 use crate::support::*;
@@ -292,6 +293,7 @@ async fn without_a_filter_the_pull_waits_a_second_and_says_upload_first() {
     let begin = Instant::now();
     let pulled = member.pull(0).await;
     assert_eq!(pulled.code, response::SYSTEM_ERROR);
+    assert_eq!(pulled.kind, Some(RefusalKind::FilterMissing));
     assert!(
         pulled
             .remark

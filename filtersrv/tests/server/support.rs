@@ -21,6 +21,7 @@ use minimq_protocol::message::crc::body_crc;
 use minimq_protocol::message::properties::PropertiesBuf;
 use minimq_protocol::message::sys_flag::pull as pull_flag;
 use minimq_protocol::message::{MessageView, split_records};
+use minimq_protocol::refusal::RefusalKind;
 use minimq_remoting::{
     Answers, Client, ClientConfig, Connection, Server, ServerConfig, ServerHandle, Service,
 };
@@ -145,6 +146,7 @@ pub(crate) async fn send(
 pub(crate) struct Pulled {
     pub(crate) code: i32,
     pub(crate) remark: String,
+    pub(crate) kind: Option<RefusalKind>,
     pub(crate) header: Option<PullMessageResponse>,
     pub(crate) records: Vec<MessageView>,
 }
@@ -194,16 +196,31 @@ impl Member {
             .unwrap()
     }
 
-    pub(crate) async fn upload_as(&self, class_name: &str, crc: i32, body: &[u8]) -> (i32, String) {
+    pub(crate) fn upload_request(&self, class_name: &str, crc: i32, body: &[u8]) -> Command {
         let header = RegisterMessageFilterClassRequest {
             consumer_group: &self.group,
             topic: &self.topic,
             class_name,
             class_crc: crc,
         };
-        let command = Command::request_with(request::REGISTER_MESSAGE_FILTER_CLASS, &header)
-            .with_body(body.to_vec());
-        let answer = self.call(command).await;
+        Command::request_with(request::REGISTER_MESSAGE_FILTER_CLASS, &header)
+            .with_body(body.to_vec())
+    }
+
+    /// Uploads a filter, asserts that it is to be uploaded again, and returns the remark.
+    pub(crate) async fn upload_is_pending(&self, body: impl AsRef<[u8]>) -> String {
+        let answer = self
+            .call(self.upload_request("org.example.Filter", 0, body.as_ref()))
+            .await;
+        assert_eq!(
+            (answer.code, RefusalKind::of(&answer)),
+            (response::SYSTEM_ERROR, Some(RefusalKind::FilterPending))
+        );
+        answer.remark().to_owned()
+    }
+
+    pub(crate) async fn upload_as(&self, class_name: &str, crc: i32, body: &[u8]) -> (i32, String) {
+        let answer = self.call(self.upload_request(class_name, crc, body)).await;
         (answer.code, answer.remark().to_owned())
     }
 
@@ -274,6 +291,7 @@ pub(crate) fn pulled(answer: Command) -> Pulled {
     Pulled {
         code: answer.code,
         remark: answer.remark().to_owned(),
+        kind: RefusalKind::of(&answer),
         header: answer.header().ok(),
         records: split_records(answer.body).map(Result::unwrap).collect(),
     }

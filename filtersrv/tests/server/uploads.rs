@@ -238,11 +238,10 @@ async fn the_number_of_filters_is_bounded() {
             .uploaded(SEQUENCE_ID)
             .await;
     }
-    let (code, remark) = Member::new(server.local_addr(), "CG2", "T")
-        .upload(SEQUENCE_ID)
+    let remark = Member::new(server.local_addr(), "CG2", "T")
+        .upload_is_pending(SEQUENCE_ID)
         .await;
-    assert_eq!(code, response::SYSTEM_ERROR);
     assert!(remark.contains("2 filters are in use"), "{remark}");
-    // Clients recognise by this text that the filter itself was not refused.
+    // Clients of 0.1.7 recognise by this text that the filter itself was not refused.
     assert!(remark.contains("upload again"), "{remark}");
 }

@@ -217,7 +217,8 @@ async fn preview_effect(action: &Action, site: &Site, fields: &Fields) -> Result
 
 async fn preview_new_topic(site: &Site, fields: &Fields) -> Result<Markup, Failure> {
     let topic = fields.get("topic");
-    name::check_topic(topic).map_err(|error| Failure::Usage(plain::describe(&error.into())))?;
+    name::check_topic(topic)
+        .map_err(|error| Failure::Usage(plain::describe(&error.into()).text))?;
     if !fields
         .number("queues")
         .is_some_and(|queues| (1..=MAX_QUEUES).contains(&queues))

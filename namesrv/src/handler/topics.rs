@@ -7,6 +7,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{
     DeleteTopicFromNamesrvRequest, GetRouteInfoRequest, GetTopicsByClusterRequest, WITH_ABSENT_SETS,
 };
+use minimq_protocol::remark::FAQ_LINK;
 use minimq_protocol::wire::version::V4_9_4;
 use minimq_protocol::{Command, Language};
 
@@ -77,8 +78,7 @@ impl State {
             Refusal::With(
                 response::TOPIC_NOT_EXIST,
                 format!(
-                    "No topic route info in name server for the topic: {}\n\
-                     See http://rocketmq.apache.org/docs/faq/ for further details.",
+                    "No topic route info in name server for the topic: {}{FAQ_LINK}",
                     header.topic
                 ),
             )

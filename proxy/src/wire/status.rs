@@ -5,6 +5,7 @@ use minimq_protocol::Command;
 use minimq_protocol::code::response;
 use minimq_protocol::header::POLLING_FULL;
 use minimq_protocol::refusal::RefusalKind;
+use minimq_protocol::remark::{Mistake, Remark};
 use minimq_remoting::{CallError, SendError};
 
 use crate::wire::{Outcome, Status};
@@ -51,9 +52,6 @@ pub mod code {
 /// Error texts are truncated to this length, because they may quote the request, and are sent even to a client that has
 /// used up its memory budget.
 const MAX_REASON_BYTES: usize = 2048;
-
-/// The prefix of a broker's error text when its access control refuses a request.
-const ACL_REMARK: &str = "org.apache.rocketmq.acl.common.AclException: ";
 
 /// Whether the proxy may repeat a request that has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,10 +163,12 @@ impl From<CallError> for Refusal {
 }
 
 pub(crate) fn check_answer(answer: Command) -> Result<Command> {
-    let remark = answer.remark();
+    if answer.code == response::SUCCESS {
+        return Ok(answer);
+    }
+    let remark = Remark::parse(answer.remark());
     let (code, retry) = match answer.code {
-        response::SUCCESS => return Ok(answer),
-        _ if remark.starts_with(ACL_REMARK) => (code::UNAUTHORIZED, Retry::No),
+        _ if remark.is_acl_exception() => (code::UNAUTHORIZED, Retry::No),
         response::SYSTEM_BUSY | POLLING_FULL => (code::TOO_MANY_REQUESTS, Retry::Elsewhere),
         // Leave the retry to the SDK: it backs off on this code, and then tries the next queue.
         response::FLOW_CONTROL => (code::TOO_MANY_REQUESTS, Retry::No),
@@ -176,7 +176,7 @@ pub(crate) fn check_answer(answer: Command) -> Result<Command> {
         response::FLUSH_DISK_TIMEOUT => (code::MASTER_PERSISTENCE_TIMEOUT, Retry::No),
         response::SLAVE_NOT_AVAILABLE => (code::HA_NOT_AVAILABLE, Retry::No),
         response::FLUSH_SLAVE_TIMEOUT => (code::SLAVE_PERSISTENCE_TIMEOUT, Retry::No),
-        response::MESSAGE_ILLEGAL if remark.starts_with("timer") => {
+        other if remark.mistake(other) == Some(Mistake::DeliveryTime) => {
             (code::ILLEGAL_DELIVERY_TIME, Retry::No)
         }
         response::MESSAGE_ILLEGAL | response::INVALID_PARAMETER | response::ILLEGAL_OPERATION => {
@@ -190,7 +190,7 @@ pub(crate) fn check_answer(answer: Command) -> Result<Command> {
         response::SUBSCRIPTION_GROUP_NOT_EXIST => (code::CONSUMER_GROUP_NOT_FOUND, Retry::No),
         _ => (code::INTERNAL_SERVER_ERROR, Retry::No),
     };
-    let message = match (code, remark.strip_prefix(ACL_REMARK).unwrap_or(remark)) {
+    let message = match (code, remark.reason) {
         (code::NOT_IMPLEMENTED, _) => {
             "the broker is too old for a proxy, or is no broker of mini-MQ: upgrade it".to_owned()
         }

@@ -10,6 +10,7 @@ use minimq_protocol::filter::subscription::TYPE_SQL92;
 use minimq_protocol::header::PullMessageRequest;
 use minimq_protocol::message::sys_flag::pull as pull_flag;
 use minimq_protocol::name;
+use minimq_protocol::remark::FAQ_LINK;
 
 use super::Pulls;
 use super::plan::PullPlan;
@@ -17,7 +18,6 @@ use crate::base::Refusal;
 use crate::clients::{CarriedFilter, Reader, check_expression_type, compile_request_filter};
 use crate::config::BrokerConfig;
 use crate::consume::positions::{CommitKind, ConnectionReads, GroupQueue, PullOffset, Redirect};
-use crate::metadata::FAQ;
 use crate::selector::PullFilter;
 use crate::statistics::GetCache;
 
@@ -219,7 +219,7 @@ fn filter_from_heartbeat(
     let missing = |what: &str| {
         Refusal::new(
             response::SUBSCRIPTION_NOT_EXIST,
-            format!("the consumer's {what} not exist{FAQ}"),
+            format!("the consumer's {what} not exist{FAQ_LINK}"),
         )
     };
     let found = pulls.clients.subscription(group, topic);

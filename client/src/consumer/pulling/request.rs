@@ -14,6 +14,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::header::{OWN_FILTER, PullMessageRequest, PullMessageResponse};
 use minimq_protocol::message::split_records;
 use minimq_protocol::message::sys_flag::pull;
+use minimq_protocol::refusal::RefusalKind;
 use tokio::time::Instant;
 
 use super::filter_servers::FilterServers;
@@ -27,9 +28,6 @@ use crate::error::answers::header_of;
 use crate::error::{Error, Result};
 use crate::message::filter::Subscription;
 use crate::routes::route::{Route, address_to_read};
-
-/// A filter server that lacks the subscription's filter refuses the pull with an error remark that contains this text.
-const UPLOAD_FIRST: &str = "upload first";
 
 pub(super) enum PullOutcome {
     /// The answer's header and its encoded records, which may be empty.
@@ -264,12 +262,8 @@ impl Pull<'_> {
         })?;
         let has_alternative = |route: &Route| !self.live_filter_servers(route, broker).is_empty();
         let mut pulled = self.call(addr, request.clone(), has_alternative).await;
-        if let Err(Error::Refused {
-            code: response::SYSTEM_ERROR,
-            remark,
-            ..
-        }) = &pulled
-            && remark.contains(UPLOAD_FIRST)
+        if let Err(error) = &pulled
+            && error.refusal_kind() == Some(RefusalKind::FilterMissing)
             && let Some(upload) = self
                 .subscription
                 .and_then(|subscription| subscription.filter_upload(group))

@@ -10,8 +10,10 @@ use std::fmt::Display;
 use minimq_client::{Error, RefusalKind};
 use minimq_protocol::catalog::map::{Reason, Refusal};
 use minimq_protocol::code::response;
+use minimq_protocol::remark::Missing;
 
-use self::cause::{Cause, Item, is_denied};
+use self::cause::{Cause, is_denied};
+use self::plain::Description;
 use crate::wording;
 
 /// The class of a failure. Its number is the exit status.
@@ -171,7 +173,7 @@ impl Failure {
 
     pub fn describe(&self) -> String {
         match self {
-            Self::Client(error) => describe_client_error(error),
+            Self::Client(error) => describe_client_error(error).text,
             Self::UnknownCluster { cluster, known } if wording::is_plain() => {
                 format!("There is no cluster {cluster}. Known: {known}")
             }
@@ -189,8 +191,8 @@ impl Failure {
 
     /// As [`describe_at`](Self::describe_at), for a client error.
     pub fn describe_error_at(addr: &str, error: &Error) -> String {
-        let text = describe_client_error(error);
-        match described_server(error) {
+        let Description { text, server } = describe_client_error(error);
+        match server {
             Some(server) if server == addr => text,
             _ => format!("{addr}: {text}"),
         }
@@ -203,40 +205,22 @@ pub fn cannot(verb: &str, path: impl Display) -> impl FnOnce(std::io::Error) -> 
 }
 
 /// For stock commands, the text ends with the response code, as in RocketMQ's `mqadmin`.
-fn describe_client_error(error: &Error) -> String {
+fn describe_client_error(error: &Error) -> Description {
     if wording::is_plain() {
         return plain::describe(error);
     }
-    let text = match error {
-        Error::Refused {
-            addr, code, remark, ..
-        } => {
-            format!(
-                "{addr} answered {}: {remark}",
-                response::name(*code).unwrap_or("unknown")
-            )
-        }
-        other => other.to_string(),
-    };
-    match error.code() {
-        Some(code) => format!("{text} (CODE: {code})"),
-        None => text,
+    let mut description = Description::of(error);
+    if let Error::Refused {
+        addr, code, remark, ..
+    } = error
+    {
+        let name = response::name(*code).unwrap_or("unknown");
+        description.text = format!("{addr} answered {name}: {remark}");
     }
-}
-
-/// The server that the description of the error names.
-fn described_server(error: &Error) -> Option<String> {
-    match error {
-        Error::SendFailed { source, .. } | Error::Interrupted { source } => {
-            described_server(source)
-        }
-        Error::Refused { .. } if wording::is_plain() && plain::omits_server(error) => None,
-        Error::Refused { addr, .. }
-        | Error::BadAnswer { addr, .. }
-        | Error::ReceiveLimit { addr, .. } => Some(addr.clone()),
-        Error::NameServers { source, .. } | Error::Call(source) => Some(source.peer()),
-        _ => None,
+    if let Some(code) = error.code() {
+        description.text += &format!(" (CODE: {code})");
     }
+    description
 }
 
 /// Does not use [`Error::kind`], because scripts rely on exit statuses that differ from it: a topic whose permission
@@ -369,21 +353,21 @@ fn advice_for_cause(cause: Cause) -> Option<&'static str> {
         Cause::UserDenied => {
             "a Super user sees the rule with `mqadmin user check`, and changes it with `user grant` or `user alter`"
         }
-        Cause::WrongQueue | Cause::Missing(Item::Queue) => {
+        Cause::WrongQueue | Cause::Missing(Missing::Queue) => {
             "`mqadmin topic describe TOPIC` shows the queues"
         }
-        Cause::Missing(Item::ConsumerGroup) => {
+        Cause::Missing(Missing::ConsumerGroup) => {
             "`mqadmin group list` lists the groups of all brokers"
         }
-        Cause::Missing(Item::ProducerGroup) => {
+        Cause::Missing(Missing::ProducerGroup) => {
             "`mqadmin producer -b` lists the producers of a broker"
         }
-        Cause::Missing(Item::Member) => {
+        Cause::Missing(Missing::Member) => {
             "`mqadmin group describe GROUP` lists the members of a group"
         }
         Cause::AccountDenied => {
             "give an account with --access-key and MINIMQ_SECRET_KEY, or in conf/tools.yml"
         }
-        Cause::WrongBroker | Cause::LoneNameServer | Cause::Missing(Item::Other) => return None,
+        Cause::WrongBroker | Cause::LoneNameServer | Cause::Missing(Missing::Other) => return None,
     })
 }

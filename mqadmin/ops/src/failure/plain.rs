@@ -3,16 +3,43 @@
 
 use minimq_client::{Error, RefusalKind};
 use minimq_protocol::name::ClientNameError;
-
-use super::cause::{AccessProblem, without_exception};
+use minimq_protocol::remark::{Remark, SignInFailure};
 
 pub const USERS_OFF: &str =
     "Users are off. `minimq node --key` has them; for separate roles, see docs/operate/secure.md.";
 const NAME_HINT: &str = "Use letters, digits, - and _.";
 
-pub fn describe(error: &Error) -> String {
+/// An error in words.
+pub struct Description {
+    pub text: String,
+    /// The server that `text` names.
+    pub server: Option<String>,
+}
+
+impl Description {
+    /// In the client's own words.
+    pub(super) fn of(error: &Error) -> Self {
+        Self {
+            text: error.to_string(),
+            server: server_of(error),
+        }
+    }
+}
+
+fn server_of(error: &Error) -> Option<String> {
     match error {
-        Error::SendFailed { source, .. } => describe(source),
+        Error::SendFailed { source, .. } | Error::Interrupted { source } => server_of(source),
+        Error::Refused { addr, .. }
+        | Error::BadAnswer { addr, .. }
+        | Error::ReceiveLimit { addr, .. } => Some(addr.clone()),
+        Error::NameServers { source, .. } | Error::Call(source) => Some(source.peer()),
+        _ => None,
+    }
+}
+
+pub fn describe(error: &Error) -> Description {
+    let text = match error {
+        Error::SendFailed { source, .. } => return describe(source),
         _ if error.refusal_kind() == Some(RefusalKind::AccessControlOff) => USERS_OFF.to_owned(),
         Error::TopicNotFound { topic, .. } => format!("There is no topic {topic}."),
         Error::GroupNotFound { group } => {
@@ -24,23 +51,22 @@ pub fn describe(error: &Error) -> String {
         Error::Name(ClientNameError::GroupIllegalCharacters { group }) => {
             format!("\"{group}\" cannot name a group. {NAME_HINT}")
         }
-        Error::Refused { addr, remark, .. } if !remark.is_empty() => reword_refusal(addr, remark),
-        other => other.to_string(),
-    }
+        Error::Refused { addr, remark, .. } if !remark.is_empty() => {
+            return describe_refusal(addr, Remark::parse(remark));
+        }
+        other => return Description::of(other),
+    };
+    Description { text, server: None }
 }
 
-/// Whether [`describe`] speaks of the whole cluster, and not of the server that has refused.
-pub(super) fn omits_server(error: &Error) -> bool {
-    error.refusal_kind() == Some(RefusalKind::AccessControlOff)
-        || matches!(error, Error::Refused { remark, .. } if AccessProblem::of(without_exception(remark)).is_some())
-}
-
-fn reword_refusal(addr: &str, remark: &str) -> String {
-    let reason = without_exception(remark);
-    match AccessProblem::of(reason) {
-        Some(AccessProblem::Anonymous) => "This cluster needs a user and a password.".to_owned(),
-        Some(AccessProblem::UnknownUser(user)) => format!("There is no user {user}."),
-        Some(AccessProblem::WrongPassword(user)) => format!("Wrong password for {user}."),
-        None => format!("{addr} refuses: {reason}"),
-    }
+fn describe_refusal(addr: &str, remark: Remark<'_>) -> Description {
+    let failure = remark.sign_in_failure();
+    let text = match failure {
+        Some(SignInFailure::Anonymous) => "This cluster needs a user and a password.".to_owned(),
+        Some(SignInFailure::UnknownUser(user)) => format!("There is no user {user}."),
+        Some(SignInFailure::WrongPassword(user)) => format!("Wrong password for {user}."),
+        None => format!("{addr} refuses: {}", remark.reason),
+    };
+    let server = failure.is_none().then(|| addr.to_owned());
+    Description { text, server }
 }
