@@ -144,6 +144,7 @@ async fn a_slave_registers_without_its_topics() {
 
 #[tokio::test]
 async fn a_request_to_create_a_topic_waits_for_the_registration_that_another_one_has_begun() {
+    // After this time, the broker no longer waits for a name server.
     const BRIEF_WAIT: Duration = Duration::from_millis(300);
     let server = NameServer::default();
     let handle = server.start();
@@ -152,11 +153,17 @@ async fn a_request_to_create_a_topic_waits_for_the_registration_that_another_one
     let create = Command::request(request::DESCRIBE_FOR_SDK)
         .with_ext("topic", "New")
         .with_ext("create", "true");
-    for caller in ["first", "second"] {
-        let began = std::time::Instant::now();
-        assert_eq!(broker.call(create.clone()).await.code, response::SUCCESS);
-        assert!(began.elapsed() >= BRIEF_WAIT, "the {caller} has not waited");
-    }
+    let began = std::time::Instant::now();
+    let second = async {
+        until_async("a registration", async || {
+            !server.held.lock().unwrap().is_empty()
+        })
+        .await;
+        (broker.call(create.clone()).await, began.elapsed())
+    };
+    let (first, (second, waited)) = tokio::join!(broker.call(create.clone()), second);
+    assert_eq!([first.code, second.code], [response::SUCCESS; 2]);
+    assert!(waited >= BRIEF_WAIT, "answered after {waited:?}");
     server.holds_registrations.store(false, Ordering::Relaxed);
     for (responder, answer) in server.held.lock().unwrap().drain(..) {
         responder.respond(answer);
