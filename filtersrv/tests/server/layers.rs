@@ -5,6 +5,7 @@ use minimq_testkit::layers::{Order, SourceTree};
 /// The files from the bottom up. Each may import only those before it.
 const ORDER: Order = Order(&[
     "config",
+    "refusal",
     "statistics",
     "evaluator",
     "active_filter",
