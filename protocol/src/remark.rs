@@ -30,13 +30,16 @@ pub enum Denial {
 }
 
 /// Why a server could not authenticate the caller.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SignInFailure<'r> {
     /// The request names no account.
+    #[error("This cluster needs a user and a password.")]
     Anonymous,
     /// The server has no account of this name.
+    #[error("There is no user {0}.")]
     UnknownUser(&'r str),
     /// The signature is not that of this account.
+    #[error("Wrong password for {0}.")]
     WrongPassword(&'r str),
 }
 

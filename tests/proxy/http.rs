@@ -740,6 +740,11 @@ async fn each_request_needs_its_own_password_and_right() {
             assert!(answer.head.contains("www-authenticate: Basic"));
         }
     }
+    let mistyped = nobody
+        .user("the-seller:wrong")
+        .post("T/messages", "x")
+        .await;
+    mistyped.is(401, "Wrong password for the-seller. Give");
     for answer in [
         reader.post("T/messages", "x").await,
         reader.post("T/groups/Other/receive", "").await,

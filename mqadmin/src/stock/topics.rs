@@ -474,7 +474,7 @@ async fn list(cx: &Context, args: &TopicListArgs) -> Outcome {
         }
         topics.retain(is_listed);
         let hint = topics.is_empty().then(|| {
-            "There are only topics that brokers make for themselves; --all shows them.".to_owned()
+            "There are no topics that you may see. --all shows those that brokers make for themselves.".to_owned()
         });
         return Ok(list_topics(cx, &topics, Order::Name).await?.lines(hint));
     }

@@ -3,6 +3,7 @@
 use http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderValue, Response, StatusCode};
 use minimq_protocol::refusal::RefusalKind;
+use minimq_protocol::remark::Remark;
 use serde::Serialize;
 
 use crate::wire::status::{Refusal, Retry, code};
@@ -122,7 +123,11 @@ impl From<Refusal> for Error {
             ),
             _ => (ErrorName::InvalidRequest, ""),
         };
-        let reason = refusal.reason().trim_end_matches('.');
+        let reason = match Remark::parse(refusal.reason()).sign_in_failure() {
+            Some(failure) => failure.to_string(),
+            None => refusal.reason().to_owned(),
+        };
+        let reason = reason.trim_end_matches('.');
         Self::new(name, format!("{reason}{remedy}"))
     }
 }

@@ -3,7 +3,7 @@
 
 use minimq_client::{Error, RefusalKind};
 use minimq_protocol::name::ClientNameError;
-use minimq_protocol::remark::{Remark, SignInFailure};
+use minimq_protocol::remark::Remark;
 
 pub const USERS_OFF: &str =
     "Users are off. `minimq node --key` has them; for separate roles, see docs/operate/secure.md.";
@@ -62,9 +62,7 @@ pub fn describe(error: &Error) -> Description {
 fn describe_refusal(addr: &str, remark: Remark<'_>) -> Description {
     let failure = remark.sign_in_failure();
     let text = match failure {
-        Some(SignInFailure::Anonymous) => "This cluster needs a user and a password.".to_owned(),
-        Some(SignInFailure::UnknownUser(user)) => format!("There is no user {user}."),
-        Some(SignInFailure::WrongPassword(user)) => format!("Wrong password for {user}."),
+        Some(failure) => failure.to_string(),
         None => format!("{addr} refuses: {}", remark.reason),
     };
     let server = failure.is_none().then(|| addr.to_owned());
