@@ -12,6 +12,7 @@ use minimq_common::access_address::AccessAddress;
 use minimq_common::config::{Reading, Value, environment_name};
 use minimq_common::logging::{self, LogConfig, LogFilter};
 use minimq_common::shutdown::Shutdown;
+use minimq_common::tell;
 use minimq_common::{limits, ready};
 use minimq_ops::setup::Setup;
 use minimq_protocol::gateway::ACCESS_ADDRESS;
@@ -194,7 +195,7 @@ pub fn run() -> ExitCode {
     match outcome {
         Ok(succeeded) => ExitCode::from(u8::from(!succeeded)),
         Err(message) => {
-            eprintln!("minimq: {message}");
+            tell!("minimq: {message}");
             ExitCode::from(1)
         }
     }
@@ -337,7 +338,7 @@ fn start(options: &Options) -> Result<(), String> {
         .map_err(|error| format!("cannot start: {error}"))?;
     let report = |line: &str| {
         if options.json {
-            eprintln!("{line}");
+            tell!("{line}");
         } else {
             ready::announce(line);
         }
@@ -352,13 +353,13 @@ fn start(options: &Options) -> Result<(), String> {
         if let Some(file) = &options.apply {
             let setup = Setup { name_servers: cluster.name_server().to_owned(), tls: tls.clone(), account: security.account };
             match setup.apply_file(file).await {
-                Ok(warnings) => warnings.iter().for_each(|warning| eprintln!("warning: {warning}")),
+                Ok(warnings) => warnings.iter().for_each(|warning| tell!("warning: {warning}")),
                 Err(failure) => return cluster.stop_checked().await.and(Err(failure.describe())),
             }
         }
         if !options.host.is_loopback() {
             if !security.has_access_control {
-                eprintln!(
+                tell!(
                     "warning: there are no users, so whoever reaches one of the ports below at {} can use and \
                      administer the cluster",
                     options.host
@@ -409,17 +410,17 @@ fn start(options: &Options) -> Result<(), String> {
 fn explain_addresses(cluster: &Cluster, advertised: Option<String>) {
     if let Some((_, port)) = cluster.proxy().and_then(|proxy| proxy.rsplit_once(':')) {
         match advertised {
-            Some(address) => eprintln!(
+            Some(address) => tell!(
                 "Port {port} serves all clients. RocketMQ's classic clients that ask there will connect to {address}"
             ),
-            None => eprintln!(
+            None => tell!(
                 "Port {port} serves mqadmin, the Rust client, the gRPC SDKs and HTTP. For RocketMQ's classic clients, \
                  name the address at which they reach it: --advertise HOST:PORT, or the variable {}",
                 environment_name(ACCESS_ADDRESS)
             ),
         }
     }
-    eprintln!(
+    tell!(
         "Clients that ask at the name server's own port will connect to {}. The key brokerIP1 changes that address",
         cluster.brokers().join(", ")
     );

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use ureq::tls::TlsConfig;
 
+use minimq_common::ready::announce;
+
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Prints each server's answer, and returns whether all are ready. Ports where nothing listens are skipped, so one
@@ -22,7 +24,7 @@ pub(crate) fn all_ready(ports: &[u16]) -> Result<bool, String> {
             Err(_) => readiness("https", port)
                 .map_err(|error| format!("port {port} does not answer in HTTP: {error}"))?,
         };
-        println!("{port}: {}", text.trim());
+        announce(format_args!("{port}: {}", text.trim()));
         *are_all_ready.get_or_insert(true) &= is_ready;
     }
     are_all_ready.ok_or_else(|| {

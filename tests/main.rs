@@ -6,6 +6,7 @@ mod broker_kill;
 mod broker_process;
 mod build;
 mod catalog;
+mod closed_streams;
 mod cluster;
 mod cluster_access;
 mod cluster_roles;

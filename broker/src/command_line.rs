@@ -11,6 +11,7 @@ use clap::Parser;
 use minimq_common::config::Config;
 use minimq_common::grpc::{PROXY_STARTED, ProxyMode, ProxyOptions, with_long_options};
 use minimq_common::monitoring::Monitored;
+use minimq_common::ready::announce;
 use minimq_common::shutdown::Shutdown;
 use minimq_common::{listen, logging, names, program, ready};
 use minimq_store::RecoveryProgress;
@@ -154,7 +155,7 @@ fn load_config(
 
 fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String> {
     if arguments.help_keys {
-        print!("{}", help::list());
+        announce(help::list().trim_end());
         return Ok(());
     }
     let started = Instant::now();
@@ -302,7 +303,7 @@ fn repair(config: Arc<BrokerConfig>) -> Result<(), String> {
     program::block_on("broker", blocking_threads, async {
         let repaired = tokio::task::spawn_blocking(move || repair_journal(&config)).await;
         let lines = repaired.map_err(|error| error.to_string())?;
-        println!("{}", lines.map_err(|error| error.to_string())?.join("\n"));
+        announce(lines.map_err(|error| error.to_string())?.join("\n"));
         Ok(())
     })
 }
@@ -311,11 +312,8 @@ fn restore(config: Config<BrokerConfig>) -> Result<(), String> {
     // Several threads are needed: the restore occupies one blocking thread while it waits for work on others.
     let blocking_threads = 4;
     program::block_on("broker", blocking_threads, async {
-        let restoring = move || {
-            restore_archive(config, &Environment::default(), &mut |line| {
-                println!("{line}")
-            })
-        };
+        let restoring =
+            move || restore_archive(config, &Environment::default(), &mut |line| announce(line));
         let restored = tokio::task::spawn_blocking(restoring).await;
         restored
             .map_err(|error| error.to_string())?

@@ -187,6 +187,8 @@ pub fn init(config: &LogConfig, prefix: &str) -> Result<Logging, LoggingError> {
 /// nothing if log output has already been started.
 pub fn show_warnings() {
     let _ = fmt()
+        // It would report a closed standard error there, and panic.
+        .log_internal_errors(false)
         .with_max_level(tracing::Level::WARN)
         .with_writer(io::stderr)
         .with_ansi(false)

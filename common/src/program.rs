@@ -112,7 +112,7 @@ impl Options {
         warn_and_raise_limits(config);
         self.check_file_sets_a_key::<T>()?;
         check()?;
-        println!("the configuration is good");
+        ready::announce("the configuration is good");
         Ok(())
     }
 
@@ -218,7 +218,7 @@ pub fn run<P: Parser>(
     match start(options) {
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => {
-            eprintln!("{}: {reason}", P::command().get_name());
+            crate::tell!("{}: {reason}", P::command().get_name());
             ExitCode::FAILURE
         }
     }

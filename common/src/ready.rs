@@ -1,4 +1,5 @@
-//! The line on standard output with which a server announces that it is ready. Scripts and tests wait for it.
+//! The lines that a server prints beside its log, such as the one that announces that it is ready. Scripts and tests wait
+//! for that one.
 
 use std::fmt::Display;
 use std::io::Write as _;
@@ -8,4 +9,14 @@ use std::io::Write as _;
 pub fn announce(line: impl Display) {
     let mut out = std::io::stdout().lock();
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
+}
+
+/// Writes one line to standard error, and takes the arguments of `format!`. If the stream is closed or its disk is full,
+/// the line is lost, but the server continues (`eprintln!` would panic).
+#[macro_export]
+macro_rules! tell {
+    ($($format:tt)+) => {{
+        use ::std::io::Write as _;
+        let _ = ::std::writeln!(::std::io::stderr(), $($format)+);
+    }};
 }

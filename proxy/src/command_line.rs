@@ -11,6 +11,7 @@ use minimq_common::access_address::AccessAddress;
 use minimq_common::config::Config;
 use minimq_common::grpc::{PROXY_STARTED, ProxyMode, ProxyOptions, with_long_options};
 use minimq_common::shutdown::Shutdown;
+use minimq_common::tell;
 use minimq_common::{listen, logging, program, ready};
 use minimq_remoting::cannot_listen;
 
@@ -57,9 +58,7 @@ type Outcome = Result<(), Box<dyn Error>>;
 /// Runs the program. Returns its exit status.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     run_with_broker(arguments, &Host::default(), |_| {
-        eprintln!(
-            "mqproxy: this program has no broker for -pm local: use `mqbroker --enable-proxy`"
-        );
+        tell!("mqproxy: this program has no broker for -pm local: use `mqbroker --enable-proxy`");
         ExitCode::FAILURE
     })
 }

@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use minimq_client::{Client, Filter, Message};
+use minimq_common::ready::announce;
 use minimq_protocol::body::MASTER_ID;
 
 use super::seen::{body, consumer_from_beginning, start_recording};
@@ -104,9 +105,9 @@ pub(crate) async fn run() -> Result<bool, String> {
     let addresses = addresses.collect::<Vec<_>>().join(";");
     let brokers = (0..3).map(|id| Member::start(&addresses, folder.path(), id));
     let mut brokers = brokers.collect::<Result<Vec<_>, _>>()?;
-    println!(
+    announce(format_args!(
         "Three name servers and three brokers run. They elect a master, which takes some seconds."
-    );
+    ));
 
     let client = Client::connect(&addresses).await.map_err(error_text)?;
     let producer = client.producer("demo-failover");
@@ -147,17 +148,17 @@ pub(crate) async fn run() -> Result<bool, String> {
     let master = master.ok_or("no broker is master")?;
     let victim = brokers.iter_mut().find(|broker| broker.address == *master);
     victim.ok_or("the master is an unknown broker")?.kill();
-    println!(
+    announce(format_args!(
         "{} messages were acknowledged. The master at {master} is killed now.",
         sent.acknowledged.len()
-    );
+    ));
     let failed_before = sent.failed;
     let outage = send_for(&mut sent, SEND_DURATION).await?;
-    println!(
+    announce(format_args!(
         "Another broker is master: the application could not send for {:.1} s, and had {} errors.",
         outage.as_secs_f64(),
         sent.failed - failed_before
-    );
+    ));
 
     let consumer = consumer_from_beginning(&client, "demo-failover", TOPIC, Filter::all());
     let (consumer, seen) = start_recording(consumer, body).await?;
@@ -182,8 +183,10 @@ pub(crate) async fn run() -> Result<bool, String> {
         format!("WRONG: {missing} of {all} acknowledged messages are lost.")
     });
     match &verdict {
-        Ok(()) => println!("All {all} acknowledged messages are there: nothing is lost."),
-        Err(message) => println!("{message}"),
+        Ok(()) => announce(format_args!(
+            "All {all} acknowledged messages are there: nothing is lost."
+        )),
+        Err(message) => announce(message),
     }
     Ok(verdict.is_ok())
 }

@@ -11,6 +11,7 @@ use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use minimq_client::{Client, Producer};
+use minimq_common::ready::announce;
 
 use crate::cluster::Cluster;
 
@@ -53,10 +54,10 @@ impl Report {
                 format!("WRONG: {reason}")
             }
         };
-        println!(
+        announce(format_args!(
             "{:>2} {name:<13} {text}\n   {:<13} > {example}",
             self.steps, ""
-        );
+        ));
     }
 }
 
@@ -162,11 +163,14 @@ pub(crate) async fn run() -> Result<bool, String> {
     tour.cluster.stop().await;
     let seconds = started.elapsed().as_secs_f64();
     match report.failed {
-        0 => println!("All {} steps were right, in {seconds:.1} s.", report.steps),
-        wrong => println!(
+        0 => announce(format_args!(
+            "All {} steps were right, in {seconds:.1} s.",
+            report.steps
+        )),
+        wrong => announce(format_args!(
             "{wrong} of {} steps went wrong, in {seconds:.1} s.",
             report.steps
-        ),
+        )),
     }
     Ok(report.failed == 0)
 }

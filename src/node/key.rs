@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use clap::ValueEnum;
 use minimq_client::Credentials;
 use minimq_common::properties_file::{PropertiesFile, append_pair};
+use minimq_common::tell;
 use minimq_common::user_text;
 use minimq_ops::connection::credentials::{credentials_text, password_in_file};
 use minimq_protocol::hex;
@@ -161,7 +162,7 @@ impl ClusterKey {
         if std::fs::metadata(path)
             .is_ok_and(|file| file.permissions().mode() & MODE_WORLD_READABLE != 0)
         {
-            eprintln!(
+            tell!(
                 "warning: every user of this machine can read {0}: run `chmod 600 {0}`",
                 path.display()
             );

@@ -22,6 +22,7 @@ use certificate::Certificate;
 use folder::NodeFolder;
 pub(crate) use folder::refuse_folder_of_node;
 use key::ClusterKey;
+use minimq_common::ready::announce;
 use minimq_common::shutdown::Shutdown;
 use minimq_common::{logging, program, ready};
 pub(crate) use options::NodeCommand;
@@ -39,7 +40,7 @@ pub(crate) fn run(command: &NodeCommand) -> Result<(), String> {
             Some(step) => key::rotate(file, *step),
         };
         return done
-            .map(|report| println!("{report}"))
+            .map(announce)
             .map_err(|error| error.to_string());
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use minimq_common::clock::Clock;
 use minimq_common::ready;
+use minimq_common::tell;
 use minimq_namesrv::{GreetingError, greet};
 use minimq_ops::queries::diagnosis::MAX_CLOCK_SKEW_S;
 use minimq_protocol::Command;
@@ -77,7 +78,7 @@ impl<'s> PeerChecker<'s> {
             address_conflict(&topology.set, address, &name, set.advertised.as_deref())
         });
         if let Some(conflict) = conflict {
-            eprintln!("warning: {conflict}");
+            tell!("warning: {conflict}");
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use minimq_broker::Membership;
 use minimq_client::{Client, ClientBuilder};
+use minimq_common::tell;
 use minimq_protocol::body::UserInfo;
 use minimq_protocol::catalog::sets::CatalogMembership;
 
@@ -129,7 +130,7 @@ impl<'s> Setup<'s> {
             for warning in
                 applied.map_err(|why| format!("--apply fails, and is tried again: {why}"))?
             {
-                eprintln!("warning: {warning}");
+                tell!("warning: {warning}");
             }
         }
         Ok(None)

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use minimq_common::ready;
+use minimq_common::tell;
 
 use super::key::{ADMIN, admin_file, authorities_file};
 use super::peers::names;
@@ -37,11 +38,11 @@ pub(super) fn announce_start(settings: &Settings<'_>) {
         )),
     }
     if topology.peers.len() == 2 {
-        eprintln!("warning: two nodes stop taking messages when either is lost: add a third");
+        tell!("warning: two nodes stop taking messages when either is lost: add a third");
     }
     if settings.key.is_none() && !topology.listen.is_loopback() {
         let local = topology.local_peer();
-        eprintln!(
+        tell!(
             "warning: with --insecure, whoever reaches the port {} or {} of this machine can use and administer the \
              cluster",
             local.port,

@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 
+use minimq_common::tell;
+
 #[cfg(feature = "console")]
 pub(crate) use minimq_console::Console;
 
@@ -32,13 +34,13 @@ pub(crate) fn start_console(
         return None;
     }
     if !has_access_control && !bind.ip().is_loopback() {
-        eprintln!(
+        tell!(
             "warning: the console listens on {} without access control: anyone who can connect to it can change the \
              cluster",
             bind.ip()
         );
     }
     Console::start(name_server, bind, tls_settings, has_access_control)
-        .inspect_err(|why| eprintln!("warning: cannot start the console: {why}"))
+        .inspect_err(|why| tell!("warning: cannot start the console: {why}"))
         .ok()
 }

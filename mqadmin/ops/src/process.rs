@@ -95,11 +95,11 @@ impl Write for StandardOutput {
     }
 }
 
-#[expect(clippy::print_stderr, reason = "the one place that does it")]
+/// If standard error is closed, as by `2>&1 | head -1`, the text is lost.
 pub fn write_error(text: &str) {
     CAPTURED.with_borrow_mut(|captured| match captured {
         Some(captured) => captured.error.push_str(text),
-        None => eprint!("{text}"),
+        None => _ = io::stderr().write_all(text.as_bytes()),
     });
 }
 

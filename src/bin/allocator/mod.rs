@@ -22,7 +22,7 @@ pub(crate) fn release_free_memory_periodically() {
             }
         });
         if let Err(error) = started {
-            eprintln!(
+            minimq_common::tell!(
                 "warning: free memory may stay with this process, because a thread cannot start: {error}"
             );
         }

@@ -1,0 +1,26 @@
+//! No program panics because nobody reads what it prints, as after `2>&1 | head -1`.
+
+use std::process::Command;
+
+#[test]
+fn a_program_without_a_reader_ends_with_its_usual_status() {
+    for (program, arguments, status) in [
+        (env!("CARGO_BIN_EXE_mqadmin"), "topic list -n no-port", 1),
+        (env!("CARGO_BIN_EXE_minimq"), "--set no-value", 1),
+        (env!("CARGO_BIN_EXE_mqnamesrv"), "-c missing.conf", 1),
+        (env!("CARGO_BIN_EXE_mqnamesrv"), "-t", 0),
+        (env!("CARGO_BIN_EXE_mqbroker"), "--help-keys", 0),
+    ] {
+        let home = tempfile::tempdir().unwrap();
+        let (_, without_reader) = std::io::pipe().unwrap();
+        let ended = Command::new(program)
+            .args(arguments.split(' '))
+            .env_clear()
+            .env("HOME", home.path())
+            .current_dir(home.path())
+            .stdout(without_reader.try_clone().unwrap())
+            .stderr(without_reader)
+            .status();
+        assert_eq!(ended.unwrap().code(), Some(status), "{program} {arguments}");
+    }
+}
