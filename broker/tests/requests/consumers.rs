@@ -80,7 +80,9 @@ async fn members_are_notified_when_another_expires() {
     let broker = Harness::start_with(environment, &[]).await;
     let (mut frozen, mut alive) = (broker.connect().await, broker.connect().await);
     let consumer = subscribed(&[("G1", "*")]);
-    ok(&frozen.heartbeat("frozen", &consumer).await);
+    // `call` would skip the notice, which comes before the answer if the disk is slow.
+    let heartbeat = Command::request(request::HEART_BEAT).with_body(consumer.heartbeat("frozen"));
+    frozen.write(&heartbeat).await;
     next_notice(&mut frozen).await;
     time.advance(Duration::from_secs(100));
     ok(&alive.heartbeat("alive", &consumer).await);
