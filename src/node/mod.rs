@@ -39,9 +39,7 @@ pub(crate) fn run(command: &NodeCommand) -> Result<(), String> {
             None => key::create(file),
             Some(step) => key::rotate(file, *step),
         };
-        return done
-            .map(announce)
-            .map_err(|error| error.to_string());
+        return done.map(announce).map_err(|error| error.to_string());
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

@@ -107,8 +107,6 @@ pub(super) struct ConsumerGroup {
     pub(super) members: HashMap<u64, Member>,
     /// The memory of each member's `topics`.
     topic_list_charges: HashMap<u64, Charge>,
-    /// The offsets that [`ClientRegistry::begins`] has recorded, by topic and queue id.
-    start_offsets: HashMap<(String, i32), i64>,
 }
 
 /// A consumer group as it is now.
@@ -568,36 +566,6 @@ impl ClientRegistry {
     /// The consumer groups that are online.
     pub fn consumer_groups(&self) -> Vec<String> {
         self.tables.read().consumers.keys().cloned().collect()
-    }
-}
-
-/// Methods that are kept for API compatibility. The broker itself does not call them.
-impl ClientRegistry {
-    /// Removes the clients whose heartbeats have stopped. Returns their connections, which must be closed.
-    pub fn expire(&self, now_ms: i64) -> Vec<Connection> {
-        let silent = self.remove_silent(now_ms).into_iter();
-        silent.map(|(_, connection)| connection).collect()
-    }
-
-    /// Records the offset at which a consumer starts in a queue. `member` is (group, connection id). Ignores a
-    /// connection that is not a member, and a topic to which the group does not subscribe.
-    pub fn begins(&self, member: (&str, u64), topic: &str, queue_id: i32, offset: i64) {
-        let (group, connection) = member;
-        if let Some(group) = self.tables.write().consumers.get_mut(group)
-            && group.members.contains_key(&connection)
-            && group.subscriptions.contains_key(topic)
-        {
-            group
-                .start_offsets
-                .insert((topic.to_owned(), queue_id), offset);
-        }
-    }
-
-    /// The offset that [`Self::begins`] has recorded since the group came online.
-    pub fn begun_at(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
-        let tables = self.tables.read();
-        let start_offsets = &tables.consumers.get(group)?.start_offsets;
-        start_offsets.get(&(topic.to_owned(), queue_id)).copied()
     }
 }
 

@@ -112,11 +112,6 @@ impl Registry {
         &self.view
     }
 
-    /// Replaces the rules. What is already registered is not checked against the new limits.
-    pub fn set_rules(&mut self, rules: Rules) {
-        self.rules = rules;
-    }
-
     /// The number of registered addresses.
     pub fn live_count(&self) -> usize {
         self.live.len()
