@@ -37,13 +37,23 @@ impl Mount {
         Self::new(&["-o", options, image.to_str()?])
     }
 
-    /// Unmounts the file system, and mounts the file `image` in its place.
+    /// Unmounts the file system, and mounts a copy of its file `image` in its place.
+    ///
+    /// A mount namespace that another test has made meanwhile keeps the old file system alive. Mounting the same file
+    /// would then show that one again, with its cache and its errors.
     pub fn mount_again(&self, image: &Path) {
-        let unmounted = Command::new("umount").arg(self.path()).status();
-        assert!(unmounted.unwrap().success(), "the file system is in use");
-        let mut mount = Command::new("mount");
-        mount.args(["-o", "loop"]).arg(image).arg(self.path());
-        assert!(mount.status().unwrap().success(), "{}", image.display());
+        let copy = image.with_extension("copy");
+        let run =
+            |command: &mut Command| assert!(command.status().unwrap().success(), "{command:?}");
+        run(Command::new("umount").arg("-l").arg(self.path()));
+        run(Command::new("cp")
+            .arg("--sparse=always")
+            .arg(image)
+            .arg(&copy));
+        run(Command::new("mount")
+            .args(["-o", "loop"])
+            .arg(&copy)
+            .arg(self.path()));
     }
 
     /// The root of the file system.
