@@ -83,7 +83,10 @@ async fn members_are_notified_when_another_expires() {
     // `call` would skip the notice, which comes before the answer if the disk is slow.
     let heartbeat = Command::request(request::HEART_BEAT).with_body(consumer.heartbeat("frozen"));
     frozen.write(&heartbeat).await;
-    next_notice(&mut frozen).await;
+    let mut frames = [frozen.next().await.unwrap(), frozen.next().await.unwrap()];
+    frames.sort_by_key(Command::is_response);
+    assert_eq!(frames[0].code, request::NOTIFY_CONSUMER_IDS_CHANGED);
+    ok(&frames[1]);
     time.advance(Duration::from_secs(100));
     ok(&alive.heartbeat("alive", &consumer).await);
     // The notice that `alive` has joined goes to both members at once. So once `frozen` has it, the next call of
