@@ -24,3 +24,27 @@ fn a_program_without_a_reader_ends_with_its_usual_status() {
         assert_eq!(ended.unwrap().code(), Some(status), "{program} {arguments}");
     }
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_result_that_cannot_be_written_is_an_error() {
+    for (program, argument) in [
+        (env!("CARGO_BIN_EXE_mqnamesrv"), "-p"),
+        (env!("CARGO_BIN_EXE_mqbroker"), "--help-keys"),
+    ] {
+        let full_disk = std::fs::File::options()
+            .write(true)
+            .open("/dev/full")
+            .unwrap();
+        let ended = Command::new(program)
+            .arg(argument)
+            .stdout(full_disk)
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&ended.stderr);
+        assert!(
+            !ended.status.success() && said.contains("cannot write the output"),
+            "{program}: {said}"
+        );
+    }
+}

@@ -155,8 +155,7 @@ fn load_config(
 
 fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), String> {
     if arguments.help_keys {
-        announce(help::list().trim_end());
-        return Ok(());
+        return ready::print_result(help::list().trim_end());
     }
     let started = Instant::now();
     let config = load_config(&arguments.options, StoreAccess::Read)?;
@@ -166,7 +165,7 @@ fn execute(arguments: &Arguments, proxy: Option<StartProxy>) -> Result<(), Strin
         let role = config.get().store.broker_role;
         Role::derive_defaults(&config, role);
     }
-    if arguments.options.prints(&config) {
+    if arguments.options.prints(&config)? {
         return Ok(());
     }
     let proxy = enabled_proxy(arguments, &config, proxy)?;
@@ -303,8 +302,7 @@ fn repair(config: Arc<BrokerConfig>) -> Result<(), String> {
     program::block_on("broker", blocking_threads, async {
         let repaired = tokio::task::spawn_blocking(move || repair_journal(&config)).await;
         let lines = repaired.map_err(|error| error.to_string())?;
-        announce(lines.map_err(|error| error.to_string())?.join("\n"));
-        Ok(())
+        ready::print_result(lines.map_err(|error| error.to_string())?.join("\n"))
     })
 }
 

@@ -79,13 +79,16 @@ impl Options {
 
     /// Handles `-p` and `-m`: prints the configuration, and its warnings to standard error. Returns false if neither
     /// option is given.
-    pub fn prints<T: Section>(&self, config: &Config<T>) -> bool {
+    ///
+    /// # Errors
+    /// The output could not be written.
+    pub fn prints<T: Section>(&self, config: &Config<T>) -> Result<bool, String> {
         if self.print {
-            ready::announce(config.print_all().trim_end());
+            ready::print_result(config.print_all().trim_end())?;
         } else if self.print_important {
-            ready::announce(config.print_important().trim_end());
+            ready::print_result(config.print_important().trim_end())?;
         } else {
-            return false;
+            return Ok(false);
         }
         // The warnings come last, because the long list would push them off the screen.
         logging::show_warnings();
@@ -95,7 +98,7 @@ impl Options {
         if let Err(warning) = self.check_file_sets_a_key::<T>() {
             tracing::warn!("{warning}");
         }
-        true
+        Ok(true)
     }
 
     /// Handles `-t` (test the configuration): prints the warnings, and runs the server's own `check`, which must change
@@ -112,8 +115,7 @@ impl Options {
         warn_and_raise_limits(config);
         self.check_file_sets_a_key::<T>()?;
         check()?;
-        ready::announce("the configuration is good");
-        Ok(())
+        ready::print_result("the configuration is good")
     }
 
     fn check_file_sets_a_key<T: Section>(&self) -> Result<(), String> {

@@ -2,13 +2,26 @@
 //! for that one.
 
 use std::fmt::Display;
-use std::io::Write as _;
+use std::io::{ErrorKind, Write as _};
 
 /// Writes one line to standard output and flushes it. If the output is closed, the line is lost, but the server
 /// continues (`println!` would panic).
 pub fn announce(line: impl Display) {
+    let _ = print_result(line);
+}
+
+/// Writes what a command was asked for to standard output.
+///
+/// # Errors
+/// The text could not be written, as on a full disk. A reader that has seen enough, such as `head`, is no error.
+pub fn print_result(text: impl Display) -> Result<(), String> {
     let mut out = std::io::stdout().lock();
-    let _ = writeln!(out, "{line}").and_then(|()| out.flush());
+    match writeln!(out, "{text}").and_then(|()| out.flush()) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+            Err(format!("cannot write the output: {error}"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Writes one line to standard error, and takes the arguments of `format!`. If the stream is closed or its disk is full,

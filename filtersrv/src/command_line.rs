@@ -45,7 +45,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 fn start(arguments: &Arguments) -> Result<(), String> {
     let started_at = Instant::now();
     let config = load_config(arguments)?;
-    let has_printed_config = arguments.options.prints(&config);
+    let has_printed_config = arguments.options.prints(&config)?;
     if has_printed_config {
         return Ok(());
     }

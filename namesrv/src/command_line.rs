@@ -45,7 +45,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 fn start(arguments: &Arguments) -> Result<(), String> {
     let options = &arguments.options;
     let config = load_config(options)?;
-    let has_printed_config = options.prints(&config);
+    let has_printed_config = options.prints(&config)?;
     if has_printed_config {
         return Ok(());
     }

@@ -108,7 +108,7 @@ fn start(arguments: &Arguments, file: JsonFile, host: &Host) -> Outcome {
         sources.set_key("remotingAccessAddr", address.as_str());
     }
     let config = ProxyConfig::load(&sources)?;
-    let has_printed_config = options.prints(&config);
+    let has_printed_config = options.prints(&config)?;
     if has_printed_config {
         return Ok(());
     }
