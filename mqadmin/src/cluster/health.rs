@@ -98,14 +98,20 @@ async fn diagnose(cx: &Context, args: &ClusterDiagnoseArgs) -> Outcome {
     }
     if findings.is_empty() {
         let checked = text::count(broker_count, state.noun());
-        let line = if !hidden.is_empty() {
-            "No problem was found in what this account may see.".to_owned()
-        } else if failures.is_empty() {
-            format!("All is well: {checked} checked.")
+        let (colour, line) = if !failures.is_empty() {
+            (
+                Colour::Yellow,
+                "The check is incomplete, so the cluster's health is unknown.".to_owned(),
+            )
+        } else if !hidden.is_empty() {
+            (
+                Colour::Green,
+                "No problem was found in what this account may see.".to_owned(),
+            )
         } else {
-            "No problem was found, but the check is incomplete.".to_owned()
+            (Colour::Green, format!("All is well: {checked} checked."))
         };
-        report = report.coloured_line(Colour::Green, line);
+        report = report.coloured_line(colour, line);
     }
     // Count `hidden` too, so that `--check` does not pass with servers unexamined.
     let errors = findings
