@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::backup::{bodies, files, fill, is_refused, plain, start};
 use super::support::{Lab, WAIT, bare, commit, finish, runtime, tool};
-use crate::broker_process::broker_command;
+use crate::broker_process::{Wire, broker_command};
 
 const FILE_SIZE: i64 = 65_536;
 
@@ -374,6 +374,25 @@ fn the_messages_that_only_a_lost_site_has_are_sent_again_unchanged() {
     ));
     second.stored("Copy", 2);
     assert_eq!(exported(&second, "Copy"), exported(first, "T")[1..]);
+}
+
+#[test]
+fn a_message_without_an_id_is_sent_again_only_once() {
+    let sites = Sites::new();
+    sites.catch_up();
+    let second = sites.drill("drill");
+    let mut producer = Wire::connect(sites.first.broker(0)).unwrap();
+    producer.send(1, 0, "nameless".to_owned()).unwrap();
+    assert_eq!(producer.next().unwrap().code, 0);
+    let store = sites.folder.path().join("first/broker-a");
+    let resend = format!(
+        "standby resend {} --from 0 --while-running --yes",
+        store.display()
+    );
+    for sent in [1, 0] {
+        assert_eq!(second.verb_json(&resend)["sent"], sent);
+        second.stored("T", 1);
+    }
 }
 
 #[test]

@@ -16,8 +16,7 @@ pub(super) struct Candidate {
     pub(super) topic: String,
     /// The system topic that holds a timer or a delayed message until it is due.
     pub(super) waits_in: Option<&'static str>,
-    /// `None` if its producer gave it none. Such a message is never found.
-    pub(super) id: Option<String>,
+    pub(super) id: String,
     pub(super) born_ms: i64,
     pub(super) body_crc: i32,
 }
@@ -33,12 +32,9 @@ impl Candidate {
     }
 
     async fn is_at_any(&self, cx: &Context, brokers: &[(String, String)]) -> Result<bool, Error> {
-        let Some(id) = &self.id else {
-            return Ok(false);
-        };
         for (_, addr) in brokers {
             for topic in self.waits_in.into_iter().chain([self.topic.as_str()]) {
-                let lookup = MessageLookup::of_id(topic, id);
+                let lookup = MessageLookup::of_id(topic, &self.id);
                 let is_unique_id = true;
                 let copies = cx.admin.query_at(addr, lookup, is_unique_id).await?;
                 if copies.iter().any(|copy| self.is_same_as(copy)) {

@@ -135,6 +135,10 @@ fn message_of(record: &RecordRef<'_>, topic: &str) -> Result<(Message, MessageOr
         let offset = record.physical_offset();
         Failure::Refused(format!("the record at offset {offset}: {why}"))
     })?;
+    // By the id of its record, a repetition of the command also finds a message whose producer gave it none.
+    spec.origin
+        .id
+        .get_or_insert_with(|| record.message_id().to_string());
     let real_queue = || added(record.properties(), property::REAL_QID)?.parse().ok();
     let mut due_ms = None;
     match record.topic() {
@@ -189,7 +193,7 @@ fn survey(reader: &StoreReader, mut tail: Tail) -> Result<Survey, Failure> {
                 waits_in: [name::TIMER_TOPIC, name::SCHEDULE_TOPIC]
                     .into_iter()
                     .find(|waits_in| *waits_in == record.topic()),
-                id: origin.id,
+                id: origin.id.unwrap_or_default(),
                 born_ms: record.born_timestamp(),
                 body_crc: body_crc(message.body()),
             });
