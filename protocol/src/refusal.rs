@@ -62,9 +62,11 @@ pub enum RefusalKind {
     FilterMissing,
     /// A filter server cannot use the uploaded filter yet, because it is busy or still compiles it. Upload it again.
     FilterPending,
+    /// A queue of SQS cannot be created, because it exists with other settings.
+    QueueExists,
 }
 
-const NAMES: [(RefusalKind, &str); 23] = [
+const NAMES: [(RefusalKind, &str); 24] = [
     (RefusalKind::NotMaster, "notMaster"),
     (RefusalKind::Stopping, "stopping"),
     (RefusalKind::DiskFull, "diskFull"),
@@ -88,7 +90,19 @@ const NAMES: [(RefusalKind, &str); 23] = [
     (RefusalKind::ArchiveUnreadable, "archiveUnreadable"),
     (RefusalKind::FilterMissing, "filterMissing"),
     (RefusalKind::FilterPending, "filterPending"),
+    (RefusalKind::QueueExists, "queueExists"),
 ];
+
+impl Command {
+    /// Adds the reason to a refusal, if there is one.
+    #[must_use]
+    pub fn with_refusal_kind(self, kind: Option<RefusalKind>) -> Self {
+        match kind {
+            Some(kind) => self.with_ext(FIELD, kind.name()),
+            None => self,
+        }
+    }
+}
 
 impl RefusalKind {
     /// This kind's name on the wire.

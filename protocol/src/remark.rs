@@ -101,18 +101,20 @@ impl<'r> Remark<'r> {
             self.exception.is_some_and(|class| class.ends_with(name))
                 || self.reason.contains(&format!("{name}: "))
         };
-        let is_access_exception = [
-            "AclException",
-            "AuthenticationException",
-            "AuthorizationException",
-        ]
-        .into_iter()
-        .any(is_thrown);
+        let is_access_exception = || {
+            [
+                "AclException",
+                "AuthenticationException",
+                "AuthorizationException",
+            ]
+            .into_iter()
+            .any(is_thrown)
+        };
         let is_denied = match code {
-            SYSTEM_ERROR => is_access_exception,
+            SYSTEM_ERROR => is_access_exception(),
             // RocketMQ 5 leaves out the name of the exception.
             NO_PERMISSION => {
-                is_access_exception
+                is_access_exception()
                     || self.is_about_user()
                     || self.has_any(&[
                         "check signature failed",

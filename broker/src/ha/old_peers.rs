@@ -6,13 +6,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use minimq_protocol::body::MASTER_ID;
 use minimq_protocol::header::MINIMQ_VERSION;
 use minimq_protocol::replication::release;
 
 use super::Replication;
 use super::frame::MasterLog;
 use super::join::JoinError;
+use super::role::slave_id_in_routes;
 use crate::base::Target;
 
 /// How long a master may take to learn a slave's release. After a failover, sends wait for that slave.
@@ -40,11 +40,7 @@ impl Replication {
         peer: SocketAddr,
         broker_id: i64,
     ) -> Result<(), JoinError> {
-        // Routes list the master as broker 0, so a slave configured as 0 registers with the master's configured id.
-        let id_in_routes = match broker_id {
-            MASTER_ID => self.identity.id,
-            other => other,
-        };
+        let id_in_routes = slave_id_in_routes(broker_id, self.identity.id);
         let asking = async {
             let address = self.other_members().await.remove(&id_in_routes)?;
             self.release_if_too_old(&address).await

@@ -467,14 +467,9 @@ impl RoleMachine {
     }
 
     fn follow(&self, master_id: i64, master: MasterAddresses) -> Action {
-        // Routes list the master as broker 0, so a slave configured as 0 registers with the master's configured id.
         Action::Follow {
             master,
-            id: if self.id == MASTER_ID {
-                master_id
-            } else {
-                self.id
-            },
+            id: slave_id_in_routes(self.id, master_id),
         }
     }
 
@@ -546,6 +541,15 @@ impl RoleMachine {
             }
             _ => Vec::new(),
         })
+    }
+}
+
+/// Routes list the master as broker 0, so a slave that is configured as 0 registers with the master's configured id.
+pub(super) fn slave_id_in_routes(slave_id: i64, master_id: i64) -> i64 {
+    if slave_id == MASTER_ID {
+        master_id
+    } else {
+        slave_id
     }
 }
 

@@ -50,12 +50,9 @@ impl State {
                 } else {
                     tracing::warn!(%peer, "change of settings refused: {error}");
                 }
-                let mut refusal =
+                let refusal =
                     Command::response_to(request, error.code()).with_remark(error.to_string());
-                if let Some(kind) = error.refusal_kind() {
-                    refusal = refusal.with_ext(minimq_protocol::refusal::FIELD, kind.name());
-                }
-                return Ok(refusal);
+                return Ok(refusal.with_refusal_kind(error.refusal_kind()));
             }
         };
         for change in &update.changed {

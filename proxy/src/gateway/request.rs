@@ -6,7 +6,7 @@ use minimq_protocol::code::{request, response};
 use minimq_protocol::gateway::CLIENT_ADDRESS_FIELD;
 use minimq_protocol::header::{PullMessageRequest, SDK_PEER};
 use minimq_protocol::message::sys_flag::pull as pull_flag;
-use minimq_protocol::refusal::{self, FORWARDED, RefusalKind};
+use minimq_protocol::refusal::{FORWARDED, RefusalKind};
 use minimq_protocol::wire::command::UsualSend;
 use minimq_protocol::wire::frame;
 use minimq_protocol::{Command, FrameError, RequestId};
@@ -59,11 +59,9 @@ impl Refusal {
     }
 
     pub(super) fn to_answer(&self, id: RequestId) -> Command {
-        let answer = Command::response(id, self.code).with_remark(&self.remark);
-        match self.kind {
-            Some(kind) => answer.with_ext(refusal::FIELD, kind.name()),
-            None => answer,
-        }
+        Command::response(id, self.code)
+            .with_remark(&self.remark)
+            .with_refusal_kind(self.kind)
     }
 }
 

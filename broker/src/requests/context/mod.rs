@@ -28,7 +28,7 @@ pub(crate) use forward::{ForwardQueue, may_leave_to_master, was_forwarded};
 use futures_util::future::BoxFuture;
 use minimq_common::acl::Rights;
 use minimq_protocol::code::response;
-use minimq_protocol::{Command, Header, RequestId, refusal};
+use minimq_protocol::{Command, Header, RequestId};
 use minimq_remoting::{Answers, Connection};
 pub(crate) use pending_queues::PendingQueues;
 pub(crate) use removal::Removal;
@@ -303,10 +303,8 @@ pub(crate) fn reserve_request_bytes(
 
 impl Refusal {
     pub(crate) fn to_answer(&self, id: RequestId) -> Command {
-        let answer = Command::response(id, self.code).with_remark(&self.remark);
-        match self.kind {
-            Some(kind) => answer.with_ext(refusal::FIELD, kind.name()),
-            None => answer,
-        }
+        Command::response(id, self.code)
+            .with_remark(&self.remark)
+            .with_refusal_kind(self.kind)
     }
 }
