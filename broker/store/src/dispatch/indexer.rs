@@ -22,9 +22,13 @@ use crate::signal::Signal;
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The timeout for waiting on the dispatcher. It expires only if the store is idle or a wake-up is lost.
 const MAX_WAIT: Duration = Duration::from_secs(3600);
-/// The pause when everything is indexed. Messages that arrive meanwhile are indexed together, so that not every message
-/// wakes the thread.
-const IDLE_PAUSE: Duration = Duration::from_millis(2);
+/// Limits of the pause when everything is indexed. Messages that arrive meanwhile are indexed together, so that not every
+/// message wakes the thread. A search ends the pause.
+const MIN_PAUSE: Duration = Duration::from_millis(2);
+const MAX_PAUSE: Duration = Duration::from_millis(100);
+/// About this much of the log should arrive during one pause. Much more would leave the processor's cache, and would keep
+/// a core from the senders for too long.
+const BYTES_PER_PAUSE: f64 = 128e3;
 
 #[derive(Debug)]
 pub struct Indexer {
@@ -38,6 +42,10 @@ pub struct Indexer {
     writing: Mutex<()>,
     /// Notified when `position` advances, or the indexer stops.
     progress: Signal,
+    /// The highest offset that a search has waited for.
+    awaited: AtomicI64,
+    /// Notified when `awaited` advances, or the indexer stops.
+    demand: Signal,
     stop: AtomicBool,
 }
 
@@ -59,6 +67,8 @@ impl Indexer {
             position,
             writing: Mutex::default(),
             progress: Signal::default(),
+            awaited: AtomicI64::new(0),
+            demand: Signal::default(),
             stop: AtomicBool::new(false),
         }
     }
@@ -74,6 +84,10 @@ impl Indexer {
         if self.log.disk.is_without_threads() {
             self.run_inline();
             return self.position() >= end;
+        }
+        if self.position() < end {
+            self.awaited.fetch_max(end.get(), Ordering::AcqRel);
+            self.demand.notify();
         }
         self.progress
             .wait(timeout, || self.position() >= end || self.is_stopped())
@@ -109,6 +123,7 @@ impl Indexer {
         self.stop.store(true, Ordering::Release);
         self.dispatcher.progress().notify();
         self.progress.notify();
+        self.demand.notify();
     }
 
     /// Runs the pending work of dispatcher and indexer on the caller's thread, for a simulated store without threads.
@@ -137,6 +152,7 @@ impl Indexer {
     pub(crate) fn run(&self) {
         let mut tailer = self.new_tailer();
         let (mut keys, mut failing) = (Vec::new(), false);
+        let (mut pause, mut paused_at) = (MIN_PAUSE, self.position());
         loop {
             self.dispatcher.progress().wait(MAX_WAIT, || {
                 self.dispatcher.position() > self.position() || self.is_stopped()
@@ -148,7 +164,12 @@ impl Indexer {
                 Ok(()) => {
                     failing = false;
                     if self.position() >= self.dispatcher.position() {
-                        std::thread::sleep(IDLE_PAUSE);
+                        pause = next_pause(pause, self.position().get() - paused_at.get());
+                        paused_at = self.position();
+                        self.demand.wait(pause, || {
+                            self.awaited.load(Ordering::Acquire) > self.position().get()
+                                || self.is_stopped()
+                        });
                     }
                 }
                 Err(error) => {
@@ -198,5 +219,27 @@ impl Indexer {
         self.position.store(to, Ordering::Release);
         self.progress.notify();
         Ok(())
+    }
+}
+
+/// `bytes` of the log have arrived since the `last` pause began.
+fn next_pause(last: Duration, bytes: i64) -> Duration {
+    last.mul_f64(BYTES_PER_PAUSE / bytes.max(1) as f64)
+        .clamp(MIN_PAUSE, MAX_PAUSE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_is_long_at_a_light_load_and_short_at_a_heavy_one() {
+        let settled = |bytes_per_second: f64| {
+            let after = |pause: Duration| {
+                next_pause(pause, (bytes_per_second * pause.as_secs_f64()) as i64)
+            };
+            after(after(MIN_PAUSE)).as_millis()
+        };
+        assert_eq!([0.0, 1e6, 16e6, 1e9].map(settled), [100, 100, 8, 2]);
     }
 }
