@@ -689,6 +689,7 @@ fn needs_text(asks: &[Requirement]) -> String {
             Requirement::Cluster(level) => ("cluster", level.on_cluster()),
             Requirement::Body(level) => ("each topic and group", level.on_topic("")),
             Requirement::Message(level) => ("message", level.on_topic("")),
+            Requirement::NewTopic(level) => ("topic", level.on_topic("")),
             Requirement::Entries(level) => ("entries", level.on_topic("")),
             Requirement::OtherAccounts(level) => (
                 "cluster, to see those of other accounts",

@@ -22,6 +22,8 @@ crate::config! {
         gateway_enable: bool = true, "gatewayEnable";
         /// Whether the proxy's port also takes sends and receives over HTTP.
         http_enable: bool = true, "httpEnable";
+        /// Whether it also serves clients of Amazon's SQS, unless `httpEnable` is false.
+        sqs_enable: bool = true, "sqsEnable";
         /// Whether HTTP clients on other machines may send their passwords without TLS, as behind a balancer that ends
         /// TLS.
         http_plain_passwords: bool = false, "httpAllowPasswordsWithoutTls";

@@ -45,6 +45,7 @@ pub mod properties_file;
 pub mod ready;
 pub mod shutdown;
 pub mod similar;
+pub mod sqs;
 pub mod system;
 pub mod temporary;
 pub mod ticks;

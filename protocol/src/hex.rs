@@ -1,4 +1,4 @@
-//! Upper-case hexadecimal text of message ids and unique keys (`MessageClientIDSetter` of RocketMQ 4.9.8).
+//! Hexadecimal text, as of message ids and unique keys (`MessageClientIDSetter` of RocketMQ 4.9.8).
 
 const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
 
@@ -22,6 +22,14 @@ pub fn encode(bytes: &[u8]) -> String {
         text.push(char::from(DIGITS[usize::from(byte >> 4)]));
         text.push(char::from(DIGITS[usize::from(byte & 15)]));
     }
+    text
+}
+
+/// As [`encode`], in lower case.
+#[must_use]
+pub fn encode_lower(bytes: &[u8]) -> String {
+    let mut text = encode(bytes);
+    text.make_ascii_lowercase();
     text
 }
 

@@ -125,6 +125,8 @@ typed! {
         31035 => FilterVersionRequest,
         31040 => DescribeForSdkRequest,
         31143 => GetGroupBacklogRequest,
+        31150 => DescribeSqsQueueRequest,
+        31151 => ListSqsQueuesRequest,
         31042 => ReadLogRequest,
         31080 => PreviewExpiryRequest,
         31070 => PurgeTopicRequest,
@@ -175,7 +177,8 @@ const WITHOUT_FIELDS: &[i32] = &[
     18, 21, 25, 26, 28, 34, 41, 42, 43, 45, 46, 52, 54, 106, 200, 201, 206, 225, 304, 305, 306,
     311, 312, 313, 316, 318, 319, 328, 329, 907, 1005, 1006, 31000, 31001, 31002, 31003, 31010,
     31032, 31034, 31041, 31043, 31044, 31060, 31061, 400, 401, 200151, 31086, 31073, 31052, 31053,
-    31110, 31111, 31112, 31125, 31009, 31064, 31130, 31140, 31141, 31142,
+    31110, 31111, 31112, 31125, 31009, 31064, 31130, 31140, 31141, 31142, 31152, 31153, 31154,
+    31155,
 ];
 
 /// Requests that set up a connection through a gateway. Their fields are in `gateway`.

@@ -1,5 +1,5 @@
-//! The proxy. It serves the gRPC protocol of the RocketMQ 5.x SDKs and plain HTTP, and translates calls into requests
-//! to brokers in *remoting*, RocketMQ's original TCP protocol.
+//! The proxy. It serves the gRPC protocol of the RocketMQ 5.x SDKs, plain HTTP and SQS, and translates calls into
+//! requests to brokers in *remoting*, RocketMQ's original TCP protocol.
 //!
 //! Any proxy can serve any call. A proxy persists nothing, because receipt handles and transaction ids encode where a
 //! message is. A proxy needs no credentials either, because brokers verify each client's own signature.
@@ -45,6 +45,7 @@
 //! | `sessions` | the state of each producer and consumer |
 //! | `calls` | the handlers, which send requests to brokers on a client's behalf |
 //! | `http` | the JSON routes below `/v1/`, which use the same handlers |
+//! | `sqs` | the actions of Amazon's SQS, which use them too |
 //! | `gateway` | relays the classic remoting protocol, accepted on the same port |
 //! | `transport` | the port: PROXY protocol, TLS, HTTP/1.1, HTTP/2, gRPC and its health service |
 //! | `server` | start and stop, metrics, and reports to the name servers |
@@ -61,6 +62,7 @@ mod http;
 mod json_file;
 mod server;
 mod sessions;
+mod sqs;
 mod timings;
 mod transport;
 mod upstream;

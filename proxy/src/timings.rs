@@ -37,7 +37,7 @@ pub struct Timings {
     /// How long the proxy waits for a poll's answer, even if the receive has ended. Messages that arrive after the
     /// receive has ended are handed back to the broker.
     pub late_poll_answer: Duration,
-    /// A route in use is fetched again after this time, and so is the list of all masters.
+    /// A route in use is fetched again after this time, and so are the list of all masters and the settings of a queue.
     pub route_refresh: Duration,
     /// A failed call fetches its topic's route again. Calls that fail within this time of each other share one fetch.
     pub shared_fetch: Duration,

@@ -131,6 +131,7 @@ async fn the_signature_of_an_sdk_does_not_administer_a_broker() {
         access_key: Some("the-admin"),
         date: Some("20260101T000000Z"),
         signature,
+        aws_text: None,
     };
     let mut wire = Wire::connect(lab.broker(0)).unwrap();
     assert_eq!(

@@ -26,6 +26,7 @@ mod receiving;
 mod rights;
 mod sdk;
 mod sending;
+mod sqs;
 mod timeouts;
 mod topic_changes;
 

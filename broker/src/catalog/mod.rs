@@ -37,6 +37,7 @@ use minimq_store::Store;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+pub(crate) use topic_changes::Spread;
 
 use crate::base::{Identity, Mutex, Peers};
 use crate::config::BrokerConfig;

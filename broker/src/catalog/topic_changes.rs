@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use minimq_common::acl::{AccessLevel, Rights, is_retry_or_dlq_topic};
-use minimq_protocol::body::TopicConfig;
+use minimq_protocol::body::{Attributes, TopicConfig};
 use minimq_protocol::catalog::content::{Content, Edits};
-use minimq_protocol::catalog::entries::{Placement, SetEntry, SetState, TopicEntry};
+use minimq_protocol::catalog::entries::{Mark, Placement, SetEntry, SetState, TopicEntry};
 use minimq_protocol::catalog::setting::Kind;
 use minimq_protocol::settings::attributes::{Owner, RESERVE_TIME};
 
@@ -26,6 +26,14 @@ use crate::metadata::{RetentionReduction, change_attributes, changes_retention};
 use crate::state::topic_retention_hours;
 
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Where a new topic is placed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Spread {
+    AllSets,
+    /// This broker's set, unless that takes no new topics.
+    OneSet,
+}
 
 impl Catalog {
     /// Creates or updates topics at the broker sets `sets`, or at this set if `None`. A set that accepts no new topics
@@ -102,6 +110,44 @@ impl Catalog {
         ))
     }
 
+    /// Creates a topic at active sets. If any set has it already, changes nothing and returns its attributes. The
+    /// requester's access is checked only if the topic is new.
+    pub(crate) async fn create_topic(
+        &self,
+        topic: &TopicConfig,
+        spread: Spread,
+        requester: &dyn Requester,
+    ) -> Result<(Option<Attributes>, PendingChange), Refusal> {
+        let name = &topic.topic_name;
+        let has_route = self.has_route(name).await;
+        let edit = |content: &Content, edits: &mut Edits| {
+            // The route of a deleted topic stays until its last set has registered again.
+            let is_auto_created_elsewhere = has_route && content.get::<Mark>(name)?.is_none();
+            let existing = content
+                .get::<TopicEntry>(name)?
+                .or_else(|| Some(self.entry_of_topic(self.metadata.topics.get(name)?.as_ref())))
+                .or_else(|| is_auto_created_elsewhere.then(TopicEntry::default));
+            if let Some(entry) = existing {
+                return Ok(Some(entry.attributes));
+            }
+            requester.recheck_access()?;
+            self.check_placements(std::slice::from_ref(topic))?;
+            let mut entry = self.updated_entry(None, topic, requester.rights())?;
+            let listed = content.of_kind(Kind::Set).map(|set| set.name().to_owned());
+            let mut sets = Vec::from_iter([self.identity.name.clone()].into_iter().chain(listed));
+            let is_inactive = |name: &String| matches!(content.get::<SetEntry>(name), Ok(Some(set)) if set.state != SetState::Active);
+            if spread == Spread::OneSet {
+                // If none is active, `set_placements` says so.
+                sets.sort_by_key(is_inactive);
+                sets.truncate(1);
+            }
+            self.set_placements(&mut entry, topic, Some(&sets), content)?;
+            edits.set(name, &entry);
+            Ok(None)
+        };
+        self.change_journalled(edit).await
+    }
+
     /// Returns the topics that have a route but no catalog entry. A topic that another set has auto-created can be one.
     ///
     /// Shortening an existing topic's retention needs the right to delete, and such a topic would escape that check by
@@ -111,30 +157,30 @@ impl Catalog {
         topics: &[TopicConfig],
         rights: &Rights,
     ) -> BTreeSet<String> {
-        let servers = name_servers_of(&self.config.get());
         let mut routed = BTreeSet::new();
         for topic in topics {
             let name = &topic.topic_name;
-            let alters_retention = topic.attributes.as_ref().is_some_and(changes_retention);
-            if !alters_retention
-                || self.local_copy().contains(Kind::Topic, name)
-                || rights.allows([AccessLevel::Delete.on_topic(name)])
-            {
-                continue;
-            }
-            let ask = |server: &String| {
-                self.peers
-                    .sets_with_topic(Target::new(server, ROUTE_TIMEOUT), name)
-            };
-            if join_all(servers.iter().map(ask))
-                .await
-                .iter()
-                .any(Result::is_ok)
+            if topic.attributes.as_ref().is_some_and(changes_retention)
+                && !self.local_copy().contains(Kind::Topic, name)
+                && !rights.allows([AccessLevel::Delete.on_topic(name)])
+                && self.has_route(name).await
             {
                 routed.insert(name.clone());
             }
         }
         routed
+    }
+
+    async fn has_route(&self, topic: &str) -> bool {
+        let servers = name_servers_of(&self.config.get());
+        let ask = |server: &String| {
+            self.peers
+                .sets_with_topic(Target::new(server, ROUTE_TIMEOUT), topic)
+        };
+        join_all(servers.iter().map(ask))
+            .await
+            .iter()
+            .any(Result::is_ok)
     }
 
     /// Refuses to remove queues with unread messages, or to exceed this broker's limit of topics.

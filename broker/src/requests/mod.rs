@@ -35,6 +35,7 @@ mod sdk_client;
 mod send;
 mod server;
 mod settings;
+mod sqs;
 pub(crate) mod statistics;
 mod timers;
 mod topics;

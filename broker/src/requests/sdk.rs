@@ -22,7 +22,7 @@ use crate::metadata::Wanted;
 use crate::services::Broker;
 
 /// The queue count of an auto-created topic: the default of RocketMQ's producers.
-const DEFAULT_QUEUES: i32 = 4;
+pub(super) const DEFAULT_QUEUES: i32 = 4;
 /// Maximum number of retry backoffs in the answer, one for each attempt.
 const MAX_BACKOFFS: i32 = 64;
 

@@ -30,7 +30,7 @@ use super::context::RequestContext;
 use super::{
     access, admin, archive, assignment, catalog, catching_up, clients, expiry, filter_servers,
     filters, groups, heartbeat, locks, offsets, one_queue, pull, query, quotas, receive,
-    received_queues, remains, replication, reset, retries, revocation, sdk, send, settings,
+    received_queues, remains, replication, reset, retries, revocation, sdk, send, settings, sqs,
     statistics, timers, topics, transactions, users,
 };
 use crate::base::{Peer, Refusal};
@@ -244,6 +244,12 @@ fn dispatch(cx: &mut RequestContext<'_, '_>, command: Command) -> Result<(), Ref
             cx.run_blocking_with_rights(command, received_queues::received_queues)
         }
         request::GET_GROUP_BACKLOG => cx.run_blocking(command, received_queues::group_backlog),
+        request::SQS_DESCRIBE_QUEUE => cx.run_blocking(command, sqs::describe),
+        request::SQS_LIST_QUEUES => cx.run_blocking_with_rights(command, sqs::list),
+        request::SQS_CREATE_QUEUE => cx.run_blocking_with_rights(command, sqs::create),
+        request::SQS_ALTER_QUEUE => cx.run_blocking_with_rights(command, sqs::alter),
+        request::SQS_PURGE_QUEUE => cx.run_blocking(command, sqs::purge),
+        request::SQS_DELETE_QUEUE => cx.run_blocking_with_rights(command, sqs::delete),
         request::QUERY_CONSUMER_OFFSET => offsets::query(cx, command),
         request::UPDATE_CONSUMER_OFFSET => offsets::update(cx, &command),
         request::GET_MAX_OFFSET => offsets::max_offset(cx, &command),

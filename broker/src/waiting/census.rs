@@ -51,6 +51,25 @@ impl Census {
 }
 
 impl Waiting {
+    /// The number of timed and delayed messages that wait for a topic. Of those beyond `MAX_READ_BYTES`, the topic is
+    /// assumed to have the same share as of the others.
+    pub(crate) fn estimate_timed(&self, topic: &str) -> Result<i64, Refusal> {
+        let mut census = Census::default();
+        self.extend_census(&mut census, &|_, _| true)?;
+        let (mut own, mut read, mut unread) = (0, 0, 0);
+        for item in census.into_items() {
+            match (item.kind, item.topic.as_deref()) {
+                (RemainsKind::Timers | RemainsKind::Delays, None) => unread += item.count,
+                (RemainsKind::Timers | RemainsKind::Delays, Some(target)) => {
+                    read += item.count;
+                    own += if target == topic { item.count } else { 0 };
+                }
+                _ => {}
+            }
+        }
+        Ok(own + unread * own / read.max(1))
+    }
+
     /// Adds the messages that have begun to wait since `census` was last extended. `is_included` selects them by target
     /// topic and queue id.
     pub(crate) fn extend_census(

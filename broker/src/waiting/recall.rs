@@ -6,6 +6,7 @@
 //! The journal records that a timer is finished, but not why. The only way to tell whether it was delivered is to
 //! search the destination topic. A delivered message has the timer's queue offset as its `Origin`.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use crate::log::PendingChange;
 use crate::log::journal::{Origin, StoreLog, Writer};
 use crate::state::{Change, TIMERS_PER_BLOCK};
 
-/// How long a request waits for the key index to catch up with the commit log.
+/// How long a request waits for the queues or the key index to catch up with the commit log.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of records with one key that are examined. In the timer queue, the limit spans all topics.
 const MAX_RECORDS_PER_KEY: usize = 1_000_000;
@@ -59,15 +60,62 @@ impl Waiting {
         // Fail early if this broker cannot write to the journal.
         drop(self.log.writer()?);
         let handle = self.parse_handle(header)?;
-        let (mut writer, unfinished_offsets) = self.lock_undelivered(&handle)?;
-        writer.write(unfinished_offsets.iter().copied().map(Change::timer_done))?;
+        let (writer, unfinished_offsets) = self.lock_undelivered(&handle)?;
+        let end = self.finish_timers(writer, &unfinished_offsets)?;
+        Ok((durability.for_change_ending_at(end), handle.id))
+    }
+
+    /// Recalls all timers of a topic. The caller writes a change of its own afterwards, and waits until that is durable.
+    pub(crate) fn recall_all(&self, topic: &str) -> Result<(), Refusal> {
+        // A timer that is moved during the first pass continues at the queue's end, where the second pass finds it.
+        let end = self.recall_from(topic, 0)?;
+        self.recall_from(topic, end).map(drop)
+    }
+
+    /// Recalls the topic's timers from this offset of the timer queue on. Returns the end of that queue.
+    fn recall_from(&self, topic: &str, from: i64) -> Result<i64, Refusal> {
+        if !self
+            .store
+            .dispatcher()
+            .wait_for(self.store.log().max_offset(), INDEX_TIMEOUT)
+        {
+            let why = "The newest messages still wait for the slaves or the disk: try again";
+            return Err(Refusal::unavailable(RefusalKind::TooFewInSync, why));
+        }
+        let Some(queue) = WaitQueue::timers(&self.store) else {
+            return Ok(from);
+        };
+        let offsets = queue.waiting_offsets(self.log.tables());
+        for start in (offsets.start.max(from)..offsets.end).step_by(TIMERS_PER_BLOCK as usize) {
+            let mut recalled = Vec::new();
+            for timer in queue.range(start..offsets.end.min(start + TIMERS_PER_BLOCK))? {
+                let timer = timer?;
+                if !self.log.tables().timers.contains(timer.offset)
+                    && (queue.messages(&[timer])?.pop().flatten())
+                        .is_some_and(|waiting| waiting.topic == topic)
+                {
+                    recalled.push(timer.offset);
+                }
+            }
+            if !recalled.is_empty() {
+                self.finish_timers(self.log.writer()?, &recalled)?;
+            }
+        }
+        Ok(offsets.end)
+    }
+
+    /// Marks timers as finished without delivering them. Returns the log offset at which that change ends.
+    fn finish_timers(
+        &self,
+        mut writer: Writer<'_, StoreLog>,
+        queue_offsets: &[i64],
+    ) -> Result<i64, Refusal> {
+        writer.write(queue_offsets.iter().copied().map(Change::timer_done))?;
         let end = writer.end();
         drop(writer);
-        self.timers
-            .recalled
-            .fetch_add(unfinished_offsets.len() as u64, Ordering::Relaxed);
-        self.unschedule(&unfinished_offsets);
-        Ok((durability.for_change_ending_at(end), handle.id))
+        (self.timers.recalled).fetch_add(queue_offsets.len() as u64, Ordering::Relaxed);
+        self.unschedule(queue_offsets);
+        Ok(end)
     }
 
     fn parse_handle(&self, header: &RecallMessageRequest<'_>) -> Result<RecallHandle, Refusal> {
@@ -156,8 +204,10 @@ impl Waiting {
             WaitQueue::timers(&self.store),
             self.timers.schedule.try_lock(),
         ) {
-            for offset in queue_offsets {
-                schedule.refresh(offset / TIMERS_PER_BLOCK, &queue, &self.log.tables().timers);
+            for block in
+                BTreeSet::from_iter(queue_offsets.iter().map(|offset| offset / TIMERS_PER_BLOCK))
+            {
+                schedule.refresh(block, &queue, &self.log.tables().timers);
             }
         }
     }

@@ -32,7 +32,7 @@ accounts:
 ";
 
 /// Codes that only admin accounts may use.
-const ADMINS_ONLY: [i32; 52] = [
+const ADMINS_ONLY: [i32; 55] = [
     request::UPDATE_AND_CREATE_TOPIC,
     request::UPDATE_AND_CREATE_TOPIC_LIST,
     request::UPDATE_BROKER_CONFIG,
@@ -77,6 +77,9 @@ const ADMINS_ONLY: [i32; 52] = [
     request::COPY_USERS,
     request::COPY_ACLS,
     request::PURGE_TOPIC,
+    request::SQS_ALTER_QUEUE,
+    request::SQS_PURGE_QUEUE,
+    request::SQS_DELETE_QUEUE,
     request::VERIFY_ARCHIVE,
     request::ADOPT_ARCHIVE,
     request::FIND_ARCHIVE_ORPHANS,

@@ -282,6 +282,17 @@ pub(super) async fn valid_requests(broker: &Harness) -> Vec<(Command, i32)> {
             response::QUERY_NOT_FOUND,
         ),
         (of_topic(DESCRIBE_FOR_SDK), 0),
+        (of_topic(SQS_DESCRIBE_QUEUE), 0),
+        (with(SQS_LIST_QUEUES, &[("max", "10")]), 0),
+        (
+            Command::request(SQS_CREATE_QUEUE).with_body(r#"{"QueueName":"T"}"#),
+            0,
+        ),
+        (
+            Command::request(SQS_ALTER_QUEUE)
+                .with_body(r#"{"QueueUrl":"T","Attributes":{"DelaySeconds":"1"}}"#),
+            0,
+        ),
         (Command::request(BEGIN_BACKUP), 0),
         (
             Command::request(FOLLOW_LOG).with_body("{}"),
@@ -427,6 +438,15 @@ pub(super) async fn valid_requests(broker: &Harness) -> Vec<(Command, i32)> {
         ),
         (of_topic(RECOVER_EXPIRED_MESSAGES), response::SYSTEM_ERROR),
         (of_topic(PURGE_TOPIC), 0),
+        (
+            Command::request(SQS_PURGE_QUEUE).with_body(r#"{"QueueUrl":"T"}"#),
+            0,
+        ),
+        // This broker has no catalog.
+        (
+            Command::request(SQS_DELETE_QUEUE).with_body(r#"{"QueueUrl":"T"}"#),
+            response::ILLEGAL_OPERATION,
+        ),
         (of_topic(DELETE_TOPIC_IN_BROKER), 0),
     ]
 }

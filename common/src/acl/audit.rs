@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::AccessControl;
-use super::check::{RequestOrigin, ViaGateway};
+use super::check::{Caller, RequestOrigin, ViaGateway};
 use crate::config::{Section, find_key, looks_secret};
 use crate::properties_file::PropertiesFile;
 
@@ -76,12 +76,12 @@ pub(super) struct RefusalLog(Mutex<Option<RefusalWindow>>);
 
 impl RefusalLog {
     pub(super) fn log_request(&self, user: &str, origin: RequestOrigin, reason: &str) {
-        let peer = origin.peer.to_canonical();
-        let from = match origin.proxied_client() {
-            Some(client) => format!("{client} via {peer}"),
-            None => peer.to_string(),
-        };
-        self.add(user, from, request_name(origin.code), reason);
+        self.add(
+            user,
+            addresses_of(origin),
+            request_name(origin.code),
+            reason,
+        );
     }
 
     fn add(&self, user: &str, from: String, request: String, reason: &str) {
@@ -132,6 +132,24 @@ pub struct AuditedChange {
 }
 
 impl AuditedChange {
+    /// The audit line of a request that a proxy has made for its client `caller`. It omits the request's fields, which
+    /// are only the client's credentials.
+    #[must_use]
+    pub fn of_proxied(caller: &Caller) -> Self {
+        Self::new(caller, addresses_of(caller.origin))
+    }
+
+    fn new(caller: &Caller, from: String) -> Self {
+        Self {
+            user: caller.name().to_owned(),
+            is_signed: caller.secret_fingerprint.is_some(),
+            from,
+            request: request_name(caller.origin.code),
+            what: Vec::new(),
+            result: "unknown: the request was given up".to_owned(),
+        }
+    }
+
     /// Adds a description of the request body to the audit line. `what` must not contain secrets.
     pub fn add(&mut self, what: &str) {
         self.what.push(format!("{what:.MAX_TEXT_CHARS$}"));
@@ -183,7 +201,7 @@ impl Drop for AuditedChange {
     }
 }
 
-/// Like [`AccessControl::audit_change`], but `source` may also name the client for which a gateway relays the request.
+/// Begins the audit line of an administrative request that access control has allowed.
 #[must_use]
 pub fn audit_change_via(
     control: &AccessControl,
@@ -191,14 +209,7 @@ pub fn audit_change_via(
     source: Source,
 ) -> AuditedChange {
     let sender = control.sender_via(request, source);
-    let mut change = AuditedChange {
-        user: sender.name().to_owned(),
-        is_signed: sender.secret_fingerprint.is_some(),
-        from: source.to_string(),
-        request: request_name(request.code),
-        what: Vec::new(),
-        result: "unknown: the request was given up".to_owned(),
-    };
+    let mut change = AuditedChange::new(&sender, source.to_string());
     for (name, value) in request.ext.iter() {
         if name != ACCESS_KEY && !looks_secret(name) {
             change.add_field(name, value);
@@ -208,12 +219,6 @@ pub fn audit_change_via(
 }
 
 impl AccessControl {
-    /// Begins the audit line of an administrative request that access control has allowed.
-    #[must_use]
-    pub fn audit_change(&self, request: &Command, peer: IpAddr) -> AuditedChange {
-        audit_change_via(self, request, peer.into())
-    }
-
     /// Writes the audit line for a slave broker that is not allowed to replicate the commit log.
     pub fn audit_refused_slave(&self, user: &str, peer: IpAddr) {
         let from = peer.to_canonical().to_string();
@@ -229,6 +234,14 @@ impl AccessControl {
 /// Writes the audit line for a change that the server made without a request, such as reloading a file.
 pub(super) fn log_local_change(what: &str) {
     tracing::info!(target: "audit", from = "this server", what, result = "ok", "change");
+}
+
+fn addresses_of(origin: RequestOrigin) -> String {
+    let peer = origin.peer.to_canonical();
+    match origin.proxied_client() {
+        Some(client) => format!("{client} via {peer}"),
+        None => peer.to_string(),
+    }
 }
 
 fn request_name(code: i32) -> String {

@@ -9,7 +9,7 @@
 //! - `check` is like `authorize`, but takes `Need`s (a permission on one topic or group) instead of rights, and always
 //!   uses the error texts of plain accounts. The name server uses it.
 //!
-//! A request arrives directly, from a proxy on behalf of an SDK client (the `_sdk` methods), or through a gateway (the
+//! A request arrives directly, from a proxy on behalf of an SDK client (`identify_sdk`), or through a gateway (the
 //! `_via` methods).
 
 use std::fmt;
@@ -21,6 +21,7 @@ use minimq_protocol::code::response;
 use minimq_protocol::gateway::Source;
 use minimq_protocol::header::SdkCaller;
 use minimq_protocol::remark::ACL_EXCEPTION;
+use minimq_protocol::wire::aws_signature;
 use minimq_protocol::wire::signature::{ACCESS_KEY, Proof, SIGNATURE};
 
 use super::entry::{Decision, Entry, ResourceKind, ResourcePattern};
@@ -242,11 +243,12 @@ where
     }
 }
 
-fn is_signed_by(caller: &SdkCaller<'_>, account: &Account) -> bool {
-    account.signing_key.verify_date(
-        caller.date.unwrap_or_default(),
-        caller.signature.unwrap_or_default(),
-    )
+fn is_signed_by(caller: &SdkCaller<'_>, account: &Account, now_ms: i64) -> bool {
+    let signature = caller.signature.unwrap_or_default();
+    match caller.aws_text {
+        Some(text) => aws_signature::verify(&account.secret.0, text, signature, now_ms),
+        None => (account.signing_key).verify_date(caller.date.unwrap_or_default(), signature),
+    }
 }
 
 fn right_of(need: Need<'_>) -> Right<'_> {
@@ -298,19 +300,14 @@ impl AccessControl {
         code: i32,
         sdk: &SdkCaller<'_>,
         peer: IpAddr,
+        now_ms: i64,
     ) -> Result<Caller, Denied> {
         let name = sdk.access_key.unwrap_or_default();
         let caller = self.resolve_caller(RequestOrigin::of_sdk(code, sdk, peer), name, |account| {
-            is_signed_by(sdk, account)
+            is_signed_by(sdk, account, now_ms)
         });
         // With no rights to check, `require` only authenticates.
         self.require(&caller, []).map(|()| caller)
-    }
-
-    /// Identifies the sender of a request, without refusing an unknown account or a wrong signature.
-    #[must_use]
-    pub fn sender_of(&self, command: &Command, peer: IpAddr) -> Caller {
-        self.sender_via(command, peer.into())
     }
 
     fn resolve_caller(
@@ -413,30 +410,6 @@ impl AccessControl {
         I: IntoIterator<Item = (&'f str, &'f str)>,
     {
         self.check_via(request, None, needs)
-    }
-
-    /// Checks a request that a proxy makes for an SDK client. White lists do not apply, because the connection is the
-    /// proxy's.
-    ///
-    /// # Errors
-    /// The first [`AclError`], checking in the same order as RocketMQ's `PlainPermissionManager`.
-    pub fn check_sdk<'n>(
-        &self,
-        caller: &SdkCaller<'_>,
-        needs: impl IntoIterator<Item = Need<'n>>,
-    ) -> Result<Pass, AclError> {
-        let name = caller.access_key.unwrap_or_default();
-        // Neither the request code nor the proxy's address is known here.
-        let origin = RequestOrigin::of_sdk(0, caller, IpAddr::from([0; 4]));
-        let is_signed = |account: &Account| is_signed_by(caller, account);
-        self.evaluate(
-            &self.rules.load(),
-            origin,
-            name,
-            is_signed,
-            needs.into_iter().map(right_of),
-        )
-        .map_err(|failure| failure.to_plain_error(name, origin.code))
     }
 
     fn evaluate_caller<'a, 'n: 'a>(

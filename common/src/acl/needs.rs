@@ -69,6 +69,8 @@ pub enum Requirement {
     Cluster(AccessLevel),
     /// Each topic and group in the body.
     Body(AccessLevel),
+    /// The topic that the request creates. The handler checks this, because less may do, by the broker's settings.
+    NewTopic(AccessLevel),
     /// The original topic of each message, even if the message is stored in a retry topic or an internal topic. The
     /// broker checks this after reading the message.
     Message(AccessLevel),
@@ -324,6 +326,32 @@ pub const REQUIRED_RIGHTS: &[RequirementRow] = {
             requirements: &[Topic("topic", Delete)],
         },
         RequirementRow {
+            what: "settings and counts of a queue of SQS",
+            codes: &[SQS_DESCRIBE_QUEUE],
+            requirements: &[Topic("topic", Use)],
+        },
+        RequirementRow {
+            what: "the queues of SQS",
+            codes: &[SQS_LIST_QUEUES],
+            requirements: &[Entries(Use)],
+        },
+        RequirementRow {
+            what: "create a queue of SQS; if first use creates topics, Pub or Sub will do for one without retention or \
+                   redrive policy",
+            codes: &[SQS_CREATE_QUEUE],
+            requirements: &[NewTopic(Create)],
+        },
+        RequirementRow {
+            what: "change a queue of SQS",
+            codes: &[SQS_ALTER_QUEUE],
+            requirements: &[Body(Create)],
+        },
+        RequirementRow {
+            what: "purge or delete a queue of SQS",
+            codes: &[SQS_PURGE_QUEUE, SQS_DELETE_QUEUE],
+            requirements: &[Body(Delete)],
+        },
+        RequirementRow {
             what: "delete a group",
             codes: &[DELETE_SUBSCRIPTIONGROUP],
             requirements: &[Group("groupName", Delete)],
@@ -457,6 +485,7 @@ pub fn rights_in_fields<'a>(
             }
             Requirement::Cluster(level) => Some(level.on_cluster()),
             Requirement::Body(_)
+            | Requirement::NewTopic(_)
             | Requirement::Message(_)
             | Requirement::Entries(_)
             | Requirement::OtherAccounts(_) => None,

@@ -17,6 +17,7 @@ use super::check::{Caller, Denied};
 use super::level::{AccessLevel, is_internal_topic, is_retry_or_dlq_topic};
 use super::needs::{Requirement, requirements_of, rights_in_fields};
 use super::right::{PlainRequirement, Right};
+use crate::sqs::{ChangeKind, QueueChange};
 
 /// The most bytes that the property `RETRY_TOPIC` takes, with its separators.
 const MAX_RETRY_TOPIC_PROPERTY_LEN: usize = property::RETRY_TOPIC.len() + 2 + u8::MAX as usize;
@@ -269,7 +270,10 @@ impl BodyResources {
                     .groups
                     .extend(groups.iter().map(|group| group.group_name.clone()));
             }
-            _ => return None,
+            code => {
+                let change = QueueChange::parse(ChangeKind::of_code(code)?, body).ok()?;
+                names.topics.push(change.queue.topic().to_owned());
+            }
         }
         Some(names)
     }

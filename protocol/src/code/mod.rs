@@ -247,6 +247,12 @@ codes! {
         GET_TOPIC_USAGE = 31141, [], "B, our own: returns the message counts, estimated bytes and rates of topics.";
         GET_CLIENTS = 31142, [], "B, our own: lists the connected clients, with their accounts and groups.";
         GET_GROUP_BACKLOG = 31143, [ForSdks], "B, our own: counts what a group has not finished in a topic, by state.";
+        SQS_DESCRIBE_QUEUE = 31150, [Traffic, ForSdks], "B, our own: returns the settings and counts of a queue of SQS.";
+        SQS_LIST_QUEUES = 31151, [Traffic, ForSdks], "B, our own: lists the queues of SQS that have a prefix.";
+        SQS_CREATE_QUEUE = 31152, [Changes, Audited, Traffic], "B, our own: takes a request CreateQueue of SQS.";
+        SQS_ALTER_QUEUE = 31153, [Changes, Admin, Audited], "B, our own: takes a request SetQueueAttributes of SQS.";
+        SQS_PURGE_QUEUE = 31154, [Changes, Admin, Audited], "B, our own: takes a request PurgeQueue of SQS.";
+        SQS_DELETE_QUEUE = 31155, [Changes, Admin, Audited], "B, our own: takes a request DeleteQueue of SQS.";
         POP_MESSAGE = 200050, [Traffic, ForSdks, LongPoll],
             "B, 5.x: delivers messages in receive mode, and hides them from the rest of the group.";
         ACK_MESSAGE = 200051, [Traffic, ForSdks, Forwarded], "B: acknowledges a received message.";

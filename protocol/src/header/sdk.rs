@@ -29,6 +29,10 @@ pub const SDK_PASSED_ON: &str = "sdkPassedOn";
 /// proxy. The broker then cannot send requests to that client.
 pub const SDK_WITHOUT_STREAM: &str = "sdkWithoutStream";
 
+/// In a request that changes a queue of SQS: the canonical form of the client's HTTP request. It ties the signature to
+/// the action and the body.
+pub const SDK_AWS_REQUEST: &str = "sdkAwsRequest";
+
 /// The address of the SDK client for which a proxy makes this request. `None` if the request is not proxied.
 pub fn sdk_peer(request: &Command) -> Option<SocketAddr> {
     request.ext.get(SDK_PEER)?.parse().ok()
@@ -44,8 +48,27 @@ header! {
         access_key: Option<&'a str> = b"sdkAccessKey",
         /// The value of the gRPC header `x-mq-date-time`. An SDK signs only this value, not the request.
         date: Option<&'a str> = b"sdkDate",
-        /// HMAC-SHA1 of that value, in hex.
+        /// For a client of SQS, in place of `date`: the text to sign of Amazon's Signature Version 4.
+        aws_text: Option<&'a str> = b"sdkAwsText",
+        /// The signature of either, in hex.
         signature: Option<&'a str> = b"sdkSignature",
+    }
+
+    /// Request `SQS_DESCRIBE_QUEUE` (31150).
+    pub struct DescribeSqsQueueRequest<'a> {
+        topic: &'a str = b"topic",
+        /// Whether to count the messages that the queue's group has not finished.
+        counts_backlog: bool = b"backlog" or false,
+        /// Whether to count the messages that are not due yet, which reads the timers of all topics.
+        counts_timed: bool = b"timed" or false,
+    }
+
+    /// Request `SQS_LIST_QUEUES` (31151).
+    pub struct ListSqsQueuesRequest<'a> {
+        prefix: Option<&'a str> = b"prefix",
+        /// The last name of the previous page.
+        after: Option<&'a str> = b"after",
+        max: i32 = b"max",
     }
 
     /// Request `GET_GROUP_BACKLOG` (31143).

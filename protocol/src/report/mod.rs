@@ -5,4 +5,5 @@ pub mod health;
 pub mod lag;
 pub mod locate;
 pub mod remains;
+pub mod sqs;
 pub mod usage;

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use crate::body::Attributes;
 use crate::message::dedup::WINDOW_ATTRIBUTE;
+use crate::name;
 
 pub struct Attribute {
     pub key: &'static str,
@@ -19,6 +20,7 @@ enum AllowedValues {
         range: RangeInclusive<i64>,
         unit: &'static str,
     },
+    TopicName,
 }
 
 /// How long a topic recognises a resent message as a duplicate.
@@ -37,6 +39,23 @@ pub const CONSUME_RATE: Attribute =
     Attribute::number("consume.rate", 1..=i64::MAX, "messages per second");
 /// In a priority topic: the percentage of a group's POP requests that get the highest priorities first.
 pub const PRIORITY_FACTOR: Attribute = Attribute::number("priority.factor", 0..=100, "percent");
+/// For clients of SQS: how long a received message is hidden.
+pub const SQS_VISIBILITY: Attribute = Attribute::number("sqs.visibility", 0..=43_200, "seconds");
+/// For clients of SQS: how long a new message is hidden.
+pub const SQS_DELAY: Attribute = Attribute::number("sqs.delay", 0..=900, "seconds");
+/// For clients of SQS: how long a receive waits for a message.
+pub const SQS_WAIT: Attribute = Attribute::number("sqs.wait", 0..=20, "seconds");
+/// For clients of SQS: the size limit of a message.
+pub const SQS_MAX_BYTES: Attribute = Attribute::number("sqs.max.bytes", 1 << 10..=1 << 20, "bytes");
+/// For clients of SQS: how often a message is received before it moves to [`SQS_DEAD_LETTER_TOPIC`].
+pub const SQS_MAX_RECEIVES: Attribute = Attribute::number("sqs.max.receives", 1..=1000, "receives");
+pub const SQS_DEAD_LETTER_TOPIC: Attribute = Attribute {
+    key: "sqs.dead.letter.topic",
+    values: AllowedValues::TopicName,
+    is_fixed: false,
+};
+/// For clients of SQS: whether the hash of its body serves as a message's deduplication id.
+pub const SQS_DEDUP_CONTENT: Attribute = Attribute::one_of("sqs.dedup.content", &["true", "false"]);
 
 const TOPIC_ATTRIBUTES: &[Attribute] = &[
     Attribute::one_of("cleanup.policy", &["DELETE"]).fixed(),
@@ -59,6 +78,13 @@ const TOPIC_ATTRIBUTES: &[Attribute] = &[
     RESERVE_TIME,
     SEND_BYTES,
     SEND_RATE,
+    SQS_DEAD_LETTER_TOPIC,
+    SQS_DEDUP_CONTENT,
+    SQS_DELAY,
+    SQS_MAX_BYTES,
+    SQS_MAX_RECEIVES,
+    SQS_VISIBILITY,
+    SQS_WAIT,
 ];
 
 #[derive(Debug, thiserror::Error)]
@@ -82,6 +108,8 @@ pub enum AttributeError {
         range: RangeInclusive<i64>,
         unit: &'static str,
     },
+    #[error("the attribute {key} is {value}, it must be the name of a topic")]
+    NoTopicName { key: &'static str, value: String },
     #[error("the attribute {0} is named twice")]
     NamedTwice(String),
     #[error("the attribute {key} cannot be removed: the {} does not have it", owner.noun())]
@@ -121,8 +149,20 @@ impl Attribute {
         self
     }
 
+    pub fn text_in<'a>(&self, attributes: &'a Option<Attributes>) -> Option<&'a str> {
+        attributes.as_ref()?.get(self.key).map(String::as_str)
+    }
+
     pub fn number_in(&self, attributes: &Option<Attributes>) -> Option<i64> {
-        attributes.as_ref()?.get(self.key)?.parse().ok()
+        self.text_in(attributes)?.parse().ok()
+    }
+
+    /// The values of a numeric attribute.
+    pub fn range(&self) -> Option<RangeInclusive<i64>> {
+        match &self.values {
+            AllowedValues::Number { range, .. } => Some(range.clone()),
+            _ => None,
+        }
     }
 
     fn check(&self, value: &str) -> Result<(), AttributeError> {
@@ -145,6 +185,12 @@ impl Attribute {
                 range: range.clone(),
                 unit,
             }),
+            AllowedValues::TopicName => {
+                name::validate_topic(value).map_err(|_| AttributeError::NoTopicName {
+                    key,
+                    value: value.to_owned(),
+                })
+            }
         }
     }
 }

@@ -24,6 +24,7 @@ use crate::sessions::slot::{ClientBinding, ClientSlot};
 use crate::upstream::routes::Route;
 use crate::wire::headers::{Headers, parse_credential, parse_timeout};
 use crate::wire::responses::Responses;
+use crate::wire::signature::{Signature, Signed};
 use crate::wire::status::{Refusal, Result, check_answer, code};
 
 const MAX_CLIENT_ID_BYTES: usize = 255;
@@ -40,8 +41,16 @@ pub(crate) struct Call {
     pub(crate) slot: Option<Arc<ClientSlot>>,
     pub(crate) namespace: String,
     peer: Arc<str>,
-    /// The value of the header `x-mq-date-time`, and the client's signature of that value.
-    pub(crate) date_and_signature: Option<(String, String)>,
+    pub(crate) signature: Option<Signature>,
+    pub(crate) missing_topic: MissingTopic,
+}
+
+/// What a call does if its topic does not exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MissingTopic {
+    /// Where the brokers allow that.
+    Create,
+    Refuse,
 }
 
 impl Call {
@@ -73,8 +82,11 @@ impl Call {
             slot: Some(slot),
             namespace: headers.namespace.text().to_owned(),
             peer: connection.peer_text.clone(),
-            date_and_signature: credential
-                .map(|(_, signature)| (headers.date_time.text().to_owned(), signature.to_owned())),
+            signature: credential.map(|(_, hex)| Signature {
+                of: Signed::Date(headers.date_time.text().to_owned()),
+                hex: hex.to_owned(),
+            }),
+            missing_topic: MissingTopic::Create,
         })
     }
 
@@ -82,7 +94,8 @@ impl Call {
     pub(crate) fn for_http(
         connection: &ConnectionContext,
         session: Arc<Session>,
-        date_and_signature: Option<(String, String)>,
+        signature: Option<Signature>,
+        missing_topic: MissingTopic,
     ) -> Self {
         Self {
             context: connection.context.clone(),
@@ -92,7 +105,8 @@ impl Call {
             slot: None,
             namespace: String::new(),
             peer: connection.peer_text.clone(),
-            date_and_signature,
+            signature,
+            missing_topic,
         }
     }
 
@@ -117,15 +131,13 @@ impl Call {
     /// Adds the client's address and credentials. Without these fields a broker would authorize the request by the
     /// proxy's address.
     pub(crate) fn with_caller(&self, request: Command) -> Command {
-        let member = &self.session.member;
+        let (member, signature) = (&self.session.member, self.signature.as_ref());
         let mut request = request.with_header(&SdkCaller {
             peer: &self.peer,
             access_key: member.identity.access_key.as_deref(),
-            date: self.date_and_signature.as_ref().map(|(date, _)| &**date),
-            signature: self
-                .date_and_signature
-                .as_ref()
-                .map(|(_, signature)| &**signature),
+            date: signature.and_then(Signature::date),
+            aws_text: signature.and_then(Signature::aws_text),
+            signature: signature.map(|signature| &*signature.hex),
         });
         if matches!(
             request.code,
@@ -288,7 +300,7 @@ impl Call {
     }
 
     /// Waits before the next attempt. Returns `false` at once if time is short, or the proxy is stopping.
-    pub(super) async fn back_off(&self) -> bool {
+    pub(crate) async fn back_off(&self) -> bool {
         let backoff = self.context.timings.retry_backoff;
         let may_retry = self.time_left() > 2 * backoff && !self.context.stopping.is_cancelled();
         if may_retry {

@@ -12,6 +12,7 @@ use crate::sessions::session::Sessions;
 use crate::timings::Timings;
 use crate::upstream::body_limit::BodyLimit;
 use crate::upstream::connector::Connector;
+use crate::upstream::queue_settings::QueueSettingsCache;
 use crate::upstream::routes::Routes;
 use crate::wire::memory::MemoryBudget;
 
@@ -22,6 +23,7 @@ pub(crate) struct Context {
     pub(crate) routes: Arc<Routes>,
     pub(super) connector: Arc<Connector>,
     pub(crate) body_limit: BodyLimit,
+    pub(crate) queue_settings: QueueSettingsCache,
     pub(crate) sessions: Arc<Sessions>,
     /// The recent refusals of clients' settings, which `QueryRoute` repeats.
     pub(super) refused_starts: RefusedStarts,
@@ -51,6 +53,7 @@ impl Context {
             routes,
             connector,
             body_limit: BodyLimit::new(config),
+            queue_settings: QueueSettingsCache::new(timings.route_refresh),
             sessions: Arc::new(sessions),
             refused_starts: RefusedStarts::new(timings.start_refusal_lifetime),
             receive_permits: Arc::new(Semaphore::new(settings.grpc.max_waiting)),

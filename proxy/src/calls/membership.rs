@@ -31,7 +31,7 @@ use minimq_protocol::message::dedup::WINDOW_FIELD;
 use minimq_protocol::{Command, name};
 use tokio::time::timeout;
 
-use crate::calls::call::Call;
+use crate::calls::call::{Call, MissingTopic};
 use crate::sessions::member::{Activity, PublishedTopic, SendRules, SubscribedTopic};
 use crate::upstream::routes::Route;
 use crate::wire::status::{Refusal, Result, code, success};
@@ -79,46 +79,53 @@ impl Description {
     }
 }
 
+pub(crate) fn no_master() -> Refusal {
+    Refusal::transient("no broker has a master now")
+}
+
 impl Call {
-    fn with_short_timeout(&self) -> Self {
+    pub(crate) fn with_short_timeout(&self) -> Self {
         self.with_timeout(self.time_left().min(self.context.timings.short_timeout))
     }
 
-    /// Sends a describe request to `masters` in turn, healthy ones first, until one answers.
-    pub(crate) async fn describe_at(
+    /// Sends `request` to `masters` in turn, healthy ones first, until one answers. Returns that master too.
+    pub(crate) async fn call_any(
         &self,
         mut masters: Vec<Arc<str>>,
-        query: &DescribeForSdkRequest<'_>,
-    ) -> Result<Description> {
-        let mut refusal = Refusal::transient("no broker has a master now");
+        request: &Command,
+    ) -> Result<(Arc<str>, Command)> {
+        let mut refusal = no_master();
         masters.sort_by_cached_key(|address| self.context.routes.is_suspect(address));
-        for (index, address) in masters.iter().enumerate() {
+        let count = masters.len();
+        for (index, address) in masters.into_iter().enumerate() {
             // Only the last master may use all the remaining time.
-            let call = if index + 1 < masters.len() {
+            let call = if index + 1 < count {
                 self.with_short_timeout()
             } else {
                 self.clone()
             };
-            match call
-                .call_broker(
-                    address,
-                    Command::request_with(request::DESCRIBE_FOR_SDK, query),
-                )
-                .await
-            {
+            match call.call_broker(&address, request.clone()).await {
                 Err(failed) if failed.is_transient() => refusal = failed,
                 // No broker in this master's cluster has the group. The next master may be in another cluster.
                 Err(failed) if failed.code == code::CONSUMER_GROUP_NOT_FOUND => refusal = failed,
                 Err(failed) => return Err(failed),
-                Ok(answer) => {
-                    if let Some(Ok(limit)) = answer.ext.get(LARGEST_BODY).map(str::parse) {
-                        self.context.body_limit.record_broker_limit(address, limit);
-                    }
-                    return Ok(Description::from_answer(&answer));
-                }
+                Ok(answer) => return Ok((address, answer)),
             }
         }
         Err(refusal)
+    }
+
+    pub(crate) async fn describe_at(
+        &self,
+        masters: Vec<Arc<str>>,
+        query: &DescribeForSdkRequest<'_>,
+    ) -> Result<Description> {
+        let request = Command::request_with(request::DESCRIBE_FOR_SDK, query);
+        let (address, answer) = self.call_any(masters, &request).await?;
+        if let Some(Ok(limit)) = answer.ext.get(LARGEST_BODY).map(str::parse) {
+            self.context.body_limit.record_broker_limit(&address, limit);
+        }
+        Ok(Description::from_answer(&answer))
     }
 
     /// Asks all masters for their `maxMessageSize`, which `describe_at` records.
@@ -193,8 +200,22 @@ impl Call {
         }
     }
 
+    /// The refusal for a call that does not create its missing topic.
+    pub(crate) async fn refuse_missing_topic(&self, topic: &str) -> Refusal {
+        let missing = || {
+            let reason = format!(
+                "topic {topic} does not exist: check its name, or ask again after its first message"
+            );
+            Refusal::new(code::TOPIC_NOT_FOUND, reason)
+        };
+        self.authorize_missing_topic(topic)
+            .await
+            .err()
+            .unwrap_or_else(missing)
+    }
+
     /// Lets a broker check the client's rights, so that only a permitted client learns that the topic is missing.
-    pub(crate) async fn authorize_missing_topic(&self, topic: &str) -> Result<()> {
+    async fn authorize_missing_topic(&self, topic: &str) -> Result<()> {
         let query = DescribeForSdkRequest {
             topic: Some(topic),
             ..Default::default()
@@ -206,6 +227,9 @@ impl Call {
     /// Creates a topic at all brokers of one cluster that allow automatic creation. They must all get it at once,
     /// because adding brokers later would change the queue of a FIFO message group, and so break its order.
     async fn create_topic(&self, topic: &str) -> Result<Arc<Route>> {
+        if self.missing_topic == MissingTopic::Refuse {
+            return Err(self.refuse_missing_topic(topic).await);
+        }
         // The brokers that allow automatic creation are those that have the template topic.
         let template = self.fresh_route(name::AUTO_CREATE_TOPIC).await?;
         let masters = self.context.routes.masters_for_new_topic(&template);
@@ -267,7 +291,7 @@ impl Call {
 
     /// Waits briefly for the route of a topic that the brokers have. They answer before its registration has ended, if
     /// a name server is slow.
-    async fn wait_for_new_route(&self, topic: &str) -> Result<Option<Arc<Route>>> {
+    pub(crate) async fn wait_for_new_route(&self, topic: &str) -> Result<Option<Arc<Route>>> {
         let wait = self.with_short_timeout();
         while wait.back_off().await {
             self.context.routes.invalidate(topic);

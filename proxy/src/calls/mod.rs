@@ -6,7 +6,7 @@ pub(crate) mod context;
 mod discovery;
 pub(crate) mod dispatch;
 pub(crate) mod link;
-mod membership;
+pub(crate) mod membership;
 mod names;
 mod presence;
 pub(crate) mod receive;

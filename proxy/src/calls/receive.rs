@@ -87,6 +87,10 @@ pub(crate) struct ReceiveOptions {
     pub(crate) is_ordered: bool,
     /// Whether the answer may have more messages than RocketMQ's limit, on which an SDK's application may rely.
     pub(crate) allows_large_answer: bool,
+    /// Whether the invisible time may be shorter than `MIN_INVISIBLE_MS`, for a client that only wants to look.
+    pub(crate) allows_peeking: bool,
+    /// Replaces the group's number of retries.
+    pub(crate) max_retries: Option<i32>,
 }
 
 /// Where a new group starts.
@@ -199,7 +203,12 @@ fn validate_request(
     } else {
         request.invisible_duration.as_ref().map_or(0, Time::ms)
     };
-    if !(MIN_INVISIBLE_MS..=LONGEST_INVISIBLE_MS).contains(&invisible_ms) {
+    let shortest_ms = if options.allows_peeking {
+        1
+    } else {
+        MIN_INVISIBLE_MS
+    };
+    if !(shortest_ms..=LONGEST_INVISIBLE_MS).contains(&invisible_ms) {
         return Err(Refusal::new(
             code::ILLEGAL_INVISIBLE_TIME,
             "the invisible duration must be from 1 s to 12 h",
@@ -248,6 +257,7 @@ fn validate_request(
         exp: Some(expression),
         attempt_id: request.attempt_id.as_deref(),
         auto_renew: request.auto_renew,
+        max_reconsume_times: options.max_retries,
         ..Default::default()
     };
     let mut pop = Command::request_with(request::POP_MESSAGE, &header);
@@ -491,12 +501,7 @@ async fn fetch_batch(
             return Err(refusal);
         }
     };
-    let damaged = |error: &dyn std::fmt::Display| {
-        Refusal::new(
-            code::INTERNAL_SERVER_ERROR,
-            format!("the answer of broker {broker} is damaged: {error}"),
-        )
-    };
+    let damaged = |error: &dyn std::fmt::Display| Refusal::damaged_answer(&broker, error);
     let header: PopMessageResponse<'_> = answer.header().map_err(|error| damaged(&error))?;
     let records: std::result::Result<Vec<_>, _> = split_records(answer.body.clone()).collect();
     let records = records.map_err(|error| damaged(&error))?;

@@ -219,6 +219,26 @@ pub(crate) struct ValidatedSend {
     messages: Vec<ValidatedMessage>,
 }
 
+impl ValidatedSend {
+    /// Whether the messages of `other`, which are for the same topic, can be stored together with these.
+    pub(crate) fn can_take(&self, other: &Self) -> bool {
+        debug_assert_eq!(self.topic, other.topic);
+        can_share_a_send(&self.messages[0], &other.messages[0])
+    }
+
+    pub(crate) fn append(&mut self, mut other: Self) {
+        debug_assert!(self.can_take(&other));
+        self.messages.append(&mut other.messages);
+    }
+}
+
+/// A batch is stored as a whole, in one queue. The types above `FIFO` (timed, transactional and priority) cannot be
+/// batched.
+fn can_share_a_send(first: &ValidatedMessage, other: &ValidatedMessage) -> bool {
+    first.message_group == other.message_group
+        && first.message_type.max(other.message_type) <= message_type::FIFO
+}
+
 fn dedup_id_of(messages: &[ValidatedMessage]) -> Option<&str> {
     messages
         .iter()
@@ -301,12 +321,10 @@ fn validate(
         if message.body.is_empty() && empty_body == EmptyBody::Refused {
             return Err(Refusal::new(code::MESSAGE_BODY_EMPTY, "the body is empty"));
         }
-        // A batch is stored as a whole, in one queue. The types above `FIFO` (timed, transactional and priority) cannot
-        // be batched.
-        if messages.first().is_some_and(|first| {
-            first.message_group != message.message_group
-                || first.message_type.max(message.message_type) > message_type::FIFO
-        }) {
+        if messages
+            .first()
+            .is_some_and(|first| !can_share_a_send(first, &message))
+        {
             let reason = "the messages of one send must have the same message group, no priority, and be neither timed \
                           nor transactional";
             return Err(Refusal::new(

@@ -60,7 +60,7 @@ pub(crate) struct Receipt<'a> {
 }
 
 impl<'a> Receipt<'a> {
-    fn new(
+    pub(crate) fn new(
         call: &Call,
         group: &'a Option<Resource>,
         topic: &'a Option<Resource>,
@@ -146,6 +146,32 @@ impl<'a> Receipt<'a> {
             .with_header(&header)
     }
 
+    /// Acknowledgements that are made at the same time with the same `batches` share a request.
+    pub(crate) async fn settle(
+        &self,
+        call: &Call,
+        settlement: &Settlement,
+        batches: &AckBatches,
+    ) -> Result<()> {
+        let request = match settlement {
+            Settlement::Acknowledge => return self.acknowledge(call, Some(batches)).await,
+            Settlement::Extend { invisible_ms } => self.extend_request(*invisible_ms),
+            Settlement::Release { delay_ms } => self.release_request(*delay_ms),
+            Settlement::Retry {
+                backoff,
+                reason: None,
+            } => self.nack_request(*backoff),
+            Settlement::Retry {
+                backoff,
+                reason: Some(reason),
+            } => self.nack_request(*backoff).with_ext(LAST_ERROR, reason),
+            Settlement::Reject { reason } => {
+                self.dead_letter_request(reason.as_deref().unwrap_or(DEAD_LETTER_REASON))
+            }
+        };
+        Box::pin(self.send_to_broker(call, request)).await
+    }
+
     /// Tries to batch the acknowledgement with others that the client makes at the same time. If that fails, sends it
     /// alone.
     async fn acknowledge(&self, call: &Call, batches: Option<&AckBatches>) -> Result<()> {
@@ -153,7 +179,7 @@ impl<'a> Receipt<'a> {
             group: &self.group,
             topic: &self.topic,
             handle: self.handle,
-            date_and_signature: &call.date_and_signature,
+            signature: &call.signature,
             deadline: call.deadline,
         };
         let send_batch = |request, deadline| async move {
@@ -174,22 +200,33 @@ impl<'a> Receipt<'a> {
     /// Sends `request` to the message's broker. Reports a stale handle or a missing message or topic as
     /// `INVALID_RECEIPT_HANDLE`, because push consumers retry every other failure forever.
     async fn send_to_broker(&self, call: &Call, request: Command) -> Result<()> {
-        let invalid = |reason: &str| Refusal::new(code::INVALID_RECEIPT_HANDLE, reason);
-        match call
+        let mut refusal = match call
             .call_master(&self.topic, self.handle.broker_name, request)
             .await
         {
-            Ok(answer) if answer.ext.contains(STALE) => Err(invalid(answer.remark())),
-            Ok(_) => Ok(()),
-            Err(Refusal {
-                broker_code: Some(response::NO_MESSAGE | response::MESSAGE_ILLEGAL),
-                message,
-                ..
-            }) => Err(invalid(&message)),
-            Err(refusal) if refusal.code == code::TOPIC_NOT_FOUND => Err(invalid(&refusal.message)),
-            Err(refusal) => Err(refusal),
+            // For the sake of RocketMQ's clients, a broker calls a late acknowledgement a success.
+            Ok(answer) if answer.ext.contains(STALE) => Refusal {
+                broker_code: Some(response::NO_MESSAGE),
+                ..Refusal::new(code::INVALID_RECEIPT_HANDLE, answer.remark())
+            },
+            Ok(_) => return Ok(()),
+            Err(refusal) => refusal,
+        };
+        if refusal.code == code::TOPIC_NOT_FOUND
+            || matches!(
+                refusal.broker_code,
+                Some(response::NO_MESSAGE | response::MESSAGE_ILLEGAL)
+            )
+        {
+            refusal.code = code::INVALID_RECEIPT_HANDLE;
         }
+        Err(refusal)
     }
+}
+
+/// Whether a settlement was refused because its delivery has ended, and not because its handle was never valid.
+pub(crate) fn is_stale(refusal: &Refusal) -> bool {
+    refusal.broker_code == Some(response::NO_MESSAGE)
 }
 
 /// The Rust SDK's push consumer gets OK for an invalid handle, because it retries even `INVALID_RECEIPT_HANDLE`, and
@@ -230,25 +267,9 @@ pub(crate) async fn settle_all(
         .map(|handle| Receipt::new(call, group, topic, handle));
     let receipts = receipts.collect::<Result<Vec<_>>>()?;
     let batches = &AckBatches::default();
-    let results = receipts.iter().map(|receipt| async move {
-        let request = match settlement {
-            Settlement::Acknowledge => return receipt.acknowledge(call, Some(batches)).await,
-            Settlement::Extend { invisible_ms } => receipt.extend_request(*invisible_ms),
-            Settlement::Release { delay_ms } => receipt.release_request(*delay_ms),
-            Settlement::Retry {
-                backoff,
-                reason: None,
-            } => receipt.nack_request(*backoff),
-            Settlement::Retry {
-                backoff,
-                reason: Some(reason),
-            } => receipt.nack_request(*backoff).with_ext(LAST_ERROR, reason),
-            Settlement::Reject { reason } => {
-                receipt.dead_letter_request(reason.as_deref().unwrap_or(DEAD_LETTER_REASON))
-            }
-        };
-        Box::pin(receipt.send_to_broker(call, request)).await
-    });
+    let results = receipts
+        .iter()
+        .map(|receipt| receipt.settle(call, settlement, batches));
     Ok(join_all(results).await)
 }
 

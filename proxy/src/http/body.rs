@@ -21,7 +21,7 @@ pub(super) fn announced_len(body: &Incoming) -> usize {
 }
 
 /// Reads the whole body. Memory is charged as the bytes arrive, not in advance for the announced length.
-pub(super) async fn read(
+pub(crate) async fn read(
     context: &Context,
     body: &mut Incoming,
     max_len: usize,
@@ -91,7 +91,7 @@ pub(super) fn parse_json<T: DeserializeOwned>(
 
 /// A JSON array of at most `N` items. Parsing stops at the first surplus item, because an item can take a hundred times
 /// more memory than its JSON.
-pub(super) struct AtMost<T, const N: usize>(pub(super) Vec<T>);
+pub(crate) struct AtMost<T, const N: usize>(pub(crate) Vec<T>);
 
 impl<'de, T: Deserialize<'de>, const N: usize> Deserialize<'de> for AtMost<T, N> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> std::result::Result<Self, D::Error> {

@@ -11,7 +11,7 @@ use http::{HeaderMap, HeaderValue};
 
 use crate::http::error::{Error, ErrorName, Result};
 
-pub(super) fn refuse_origin(headers: &HeaderMap) -> Result<()> {
+pub(crate) fn refuse_origin(headers: &HeaderMap) -> Result<()> {
     if !headers.contains_key(ORIGIN) {
         return Ok(());
     }

@@ -15,11 +15,12 @@ use minimq_protocol::Language;
 use minimq_protocol::wire::signature::sign_date;
 use tokio::time::Instant;
 
-use crate::calls::call::Call;
+use crate::calls::call::{Call, MissingTopic};
 use crate::calls::link::ConnectionContext;
 use crate::http::error::{Error, ErrorName, Result};
 use crate::http::query::Query;
 use crate::sessions::member::{Identity, Member};
+use crate::wire::signature::{Signature, Signed};
 
 /// With the longest address and group, a client id then stays within its 255 bytes.
 const MAX_WORKER_LEN: usize = 64;
@@ -50,7 +51,7 @@ pub(super) fn begin_call(
     let context = &connection.context;
     let host = peer.address.ip();
     let mut access_key = None;
-    let mut date_and_signature = None;
+    let mut signature = None;
     if let Some(authorization) = headers.get(AUTHORIZATION) {
         if !(peer.is_encrypted || host.is_loopback() || context.config.grpc.http_plain_passwords) {
             return Err(Error::new(
@@ -66,9 +67,11 @@ pub(super) fn begin_call(
             )
         })?;
         let date = Clock::system().now_ms().to_string();
-        let signature = sign_date(&password, &date);
         access_key = Some(user);
-        date_and_signature = Some((date, signature));
+        signature = Some(Signature {
+            hex: sign_date(&password, &date),
+            of: Signed::Date(date),
+        });
     }
     let identity = Identity {
         client_id: match group {
@@ -83,7 +86,12 @@ pub(super) fn begin_call(
     let session = context.sessions.open(&identity, || {
         Member::new(&identity, Language::Http, "v1".to_owned())
     })?;
-    Ok(Call::for_http(connection, session, date_and_signature))
+    Ok(Call::for_http(
+        connection,
+        session,
+        signature,
+        MissingTopic::Create,
+    ))
 }
 
 /// Returns the user and the password.
@@ -98,7 +106,7 @@ fn parse_basic(authorization: &[u8]) -> Option<(String, String)> {
 
 /// Called after a broker has allowed a request. Keeps the session alive, and from time to time renews the client's
 /// registration at the brokers, as an SDK's heartbeats would.
-pub(super) fn keep_session(call: &Call) {
+pub(crate) fn keep_session(call: &Call) {
     let context = &call.context;
     context.sessions.linger(call.session.clone());
     let mut activity = call.session.member.activity.lock();

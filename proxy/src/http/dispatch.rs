@@ -18,6 +18,7 @@ use crate::http::send::Sending;
 use crate::http::settle::{delay_ms, invisible_ms, reason, settle};
 use crate::http::status::status;
 
+const OTHER_LABEL: &str = "HttpOther";
 const OPENAPI_PATH: &str = "/v1/openapi.json";
 const OPENAPI: &str = include_str!("openapi.json");
 
@@ -30,16 +31,33 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    fn other(response: Response<Vec<u8>>) -> Self {
+    /// An answer for which no broker has checked the client's rights.
+    pub(crate) fn unadmitted(operation: &'static str, response: Response<Vec<u8>>) -> Self {
         Self {
-            operation: "HttpOther",
+            operation,
             response,
             is_admitted: false,
         }
     }
 
+    /// `respond` makes the response from the reply's JSON.
+    pub(crate) fn of_reply(
+        operation: &'static str,
+        reply: Reply,
+        respond: fn(Vec<u8>) -> Response<Vec<u8>>,
+    ) -> Self {
+        match reply {
+            Reply::NothingToDo(json) => Self::unadmitted(operation, respond(json)),
+            Reply::Admitted(json) => Self {
+                operation,
+                response: respond(json),
+                is_admitted: true,
+            },
+        }
+    }
+
     pub(crate) fn before_routing(error: Error) -> Self {
-        Self::other(error.into_response())
+        Self::unadmitted(OTHER_LABEL, error.into_response())
     }
 }
 
@@ -57,17 +75,15 @@ pub(crate) async fn handle_request(
     }
     let path = request.uri().path();
     if path == OPENAPI_PATH && matches!(*request.method(), Method::GET | Method::HEAD) {
-        return Answer::other(json_response(OPENAPI.into()));
+        return Answer::unadmitted(OTHER_LABEL, json_response(OPENAPI.into()));
     }
     let route = match Route::parse(path) {
         Ok(route) => route,
         Err(error) => return Answer::before_routing(error),
     };
     let operation = route.operation.label();
-    let reply = run(connection, peer, &route, request).await;
-    let is_admitted = matches!(reply, Ok(Reply::Admitted(_)));
-    let mut response = match reply {
-        Ok(Reply::Admitted(json) | Reply::NothingToDo(json)) => json_response(json),
+    let mut answer = match run(connection, peer, &route, request).await {
+        Ok(reply) => Answer::of_reply(operation, reply, json_response),
         Err(error) => {
             tracing::info!(
                 method = operation,
@@ -76,19 +92,15 @@ pub(crate) async fn handle_request(
                 why = error.message,
                 "refused"
             );
-            error.into_response()
+            Answer::unadmitted(operation, error.into_response())
         }
     };
     if route.operation == Operation::Status {
-        let headers = response.headers_mut();
+        let headers = answer.response.headers_mut();
         browsers::keep_private(headers);
         headers.insert(ALLOW, HeaderValue::from_static("GET, POST"));
     }
-    Answer {
-        operation,
-        response,
-        is_admitted,
-    }
+    answer
 }
 
 /// Only `status` takes GET too, because autoscalers use nothing else.

@@ -49,8 +49,8 @@ impl ErrorName {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Error {
     #[serde(rename = "error")]
-    pub(super) name: ErrorName,
-    pub(super) message: String,
+    pub(crate) name: ErrorName,
+    pub(crate) message: String,
     may_be_stored: bool,
     /// The receipts that had no effect, for `StaleReceipts`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -133,18 +133,18 @@ impl From<Refusal> for Error {
 }
 
 /// The JSON of a request's success.
-pub(super) enum Reply {
+pub(crate) enum Reply {
     /// A broker has allowed the request.
     Admitted(Vec<u8>),
-    /// The request had an empty list. No broker was asked, so the client may have no rights at all.
+    /// No broker has allowed anything, as for an empty list. So the client may have no rights at all.
     NothingToDo(Vec<u8>),
 }
 
 /// The answer that says no more than "done".
-pub(super) const DONE: &[u8] = b"{}\n";
+pub(crate) const DONE: &[u8] = b"{}\n";
 
 /// The JSON of an answer. It ends with a line break, for those who read it in a terminal.
-pub(super) fn to_json(value: &impl Serialize) -> Vec<u8> {
+pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
     let mut json = serde_json::to_vec(value).expect("answers have only texts as keys");
     json.push(b'\n');
     json

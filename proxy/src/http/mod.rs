@@ -4,8 +4,8 @@
 //! A request is converted to the request message of the equivalent gRPC call, and passed to the same handlers in
 //! `calls`. So routing, failover, limits and shutdown work as for the SDKs. Start reading at `dispatch`.
 
-mod body;
-mod browsers;
+pub(crate) mod body;
+pub(crate) mod browsers;
 pub(crate) mod caller;
 pub(crate) mod dispatch;
 pub(crate) mod error;
@@ -15,5 +15,5 @@ mod recall;
 mod receive;
 mod route;
 mod send;
-mod settle;
+pub(crate) mod settle;
 mod status;

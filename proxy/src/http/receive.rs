@@ -140,6 +140,7 @@ pub(super) async fn receive(
         start,
         is_ordered: is_ordered.unwrap_or(false),
         allows_large_answer: true,
+        ..Default::default()
     };
     let charge = body::read_empty(&call.context, body).await?;
     let call = call.with_timeout(Duration::from_millis(wait_ms as u64) + timings.http_timeout);

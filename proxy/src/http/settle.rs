@@ -28,12 +28,12 @@ struct Receipts {
     receipts: Option<Vec<String>>,
 }
 
-pub(super) fn encode_receipt(handle: &str) -> String {
+pub(crate) fn encode_receipt(handle: &str) -> String {
     URL_SAFE_NO_PAD.encode(handle)
 }
 
 /// The handle in a receipt. Empty if the receipt is malformed, so that it is refused like any malformed handle.
-fn decode_receipt(receipt: &str) -> String {
+pub(crate) fn decode_receipt(receipt: &str) -> String {
     String::from_utf8(URL_SAFE_NO_PAD.decode(receipt).unwrap_or_default()).unwrap_or_default()
 }
 

@@ -11,11 +11,11 @@ use serde::Serialize;
 
 use crate::calls::call::Call;
 use crate::http::body;
-use crate::http::error::{Error, ErrorName, Result, to_json};
+use crate::http::error::{Result, to_json};
 use crate::http::query::Query;
 use crate::http::route::Route;
 use crate::wire::Resource;
-use crate::wire::status::{self, Refusal, code};
+use crate::wire::status::{self, Refusal};
 
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -55,12 +55,7 @@ pub(super) async fn status(
     };
     let sets = call.route(header.topic).await?;
     if sets.brokers.is_empty() {
-        call.authorize_missing_topic(header.topic).await?;
-        let message = format!(
-            "topic {} does not exist: check its name, or ask again after its first message",
-            header.topic
-        );
-        return Err(Error::new(ErrorName::NotFound, message));
+        return Err(call.refuse_missing_topic(header.topic).await.into());
     }
     // A set that does not answer fails the request. An autoscaler would take a partial count for a smaller backlog.
     let asked = (sets.brokers.iter()).map(|set| backlog_at(call, &set.name, &header));
@@ -78,8 +73,5 @@ async fn backlog_at(
 ) -> status::Result<GroupBacklog> {
     let request = Command::request_with(request::GET_GROUP_BACKLOG, header);
     let answer = call.call_master(header.topic, set, request).await?;
-    GroupBacklog::from_json(&answer.body).map_err(|error| {
-        let reason = format!("the answer of broker {set} is damaged: {error}");
-        Refusal::new(code::INTERNAL_SERVER_ERROR, reason)
-    })
+    GroupBacklog::from_json(&answer.body).map_err(|error| Refusal::damaged_answer(set, &error))
 }

@@ -20,6 +20,8 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::wire::signature::Signature;
+
 /// The maximum number of a client's batches that are open at one time. This keeps the search for a batch short.
 const MAX_OPEN_BATCHES: usize = 16;
 /// A batch request consists of *items*, each with a bitmap of acknowledged offsets in one queue. To keep the bitmaps
@@ -35,8 +37,7 @@ pub(crate) struct Ack<'a> {
     pub(crate) group: &'a str,
     pub(crate) topic: &'a str,
     pub(crate) handle: ReceiptHandle<'a>,
-    /// The authentication headers of the call.
-    pub(crate) date_and_signature: &'a Option<(String, String)>,
+    pub(crate) signature: &'a Option<Signature>,
     pub(crate) deadline: Instant,
 }
 
@@ -45,7 +46,7 @@ struct Batch {
     topic: String,
     broker: String,
     /// The broker sees only the signature of the first call, so only calls with the same signature may join.
-    date_and_signature: Option<(String, String)>,
+    signature: Option<Signature>,
     entries: Mutex<Vec<Entry>>,
 }
 
@@ -115,7 +116,7 @@ impl AckBatches {
             group: ack.group.to_owned(),
             topic: ack.topic.to_owned(),
             broker: handle.broker_name.to_owned(),
-            date_and_signature: ack.date_and_signature.clone(),
+            signature: ack.signature.clone(),
             entries: Mutex::new(vec![entry]),
         });
         if open.len() < MAX_OPEN_BATCHES {
@@ -130,7 +131,7 @@ impl Batch {
         self.group == ack.group
             && self.topic == ack.topic
             && self.broker == ack.handle.broker_name
-            && self.date_and_signature == *ack.date_and_signature
+            && self.signature == *ack.signature
     }
 
     /// Sends the batch, and confirms its entries on full success. Otherwise drops the entries, which makes each caller
@@ -209,6 +210,7 @@ mod tests {
     use futures_util::future::join_all;
 
     use super::*;
+    use crate::wire::signature::Signed;
 
     fn ack(offset: i64) -> Ack<'static> {
         Ack {
@@ -218,7 +220,7 @@ mod tests {
                 offset,
                 ..ReceiptHandle::parse("0 5 1000 7 0 broker-a 0 0").unwrap()
             },
-            date_and_signature: &None,
+            signature: &None,
             deadline: Instant::now(),
         }
     }
@@ -262,9 +264,12 @@ mod tests {
 
     #[tokio::test]
     async fn another_signature_group_topic_or_broker_does_not_join() {
-        let forged = Some(("date".to_owned(), "wrong".to_owned()));
+        let forged = Some(Signature {
+            of: Signed::Date("date".to_owned()),
+            hex: "wrong".to_owned(),
+        });
         let mut acks = [0, 1, 2, 3, 4, 5].map(ack);
-        acks[1].date_and_signature = &forged;
+        acks[1].signature = &forged;
         acks[2].group = "H";
         acks[3].topic = "U";
         acks[4].handle.broker_name = "broker-b";

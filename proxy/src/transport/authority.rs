@@ -1,6 +1,6 @@
 //! Overwrites the HTTP/2 header `:authority` in incoming gRPC requests. RocketMQ's Go and Python SDKs put their whole
-//! list of endpoints there, and the crate `h2` rejects such a value by resetting the stream. The proxy does not use the
-//! value.
+//! list of endpoints there, and the crate `h2` rejects such a value by resetting the stream. Only clients of SQS sign the
+//! value, and for them the connection's first one is kept aside.
 //!
 //! Each byte of the value becomes the letter `x`, so frames keep their lengths and nothing is buffered.
 //!
@@ -8,6 +8,10 @@
 //! shorter one than the client meant. That is harmless for HPACK's dynamic table. The smaller entry only makes the
 //! server evict old entries later than the client does. Indexes count from the newest entry, so both sides still agree
 //! on them.
+
+use std::sync::{Arc, OnceLock};
+
+use httlib_huffman::DecoderSpeed;
 
 // RFC 9113, sections 3.4, 4.1, 6.2 and 6.10.
 const PREFACE_LEN: usize = 24;
@@ -25,6 +29,49 @@ const AUTHORITY_INDEX: usize = 1;
 const AUTHORITY: &[u8] = b":authority";
 const AUTHORITY_IN_HUFFMAN: &[u8] = b"\xB8\x3B\x53\x39\xEC\x32\x7D\x7F";
 
+/// A longer value is no host with a port, and is not kept.
+const MAX_KEPT_LEN: usize = 300;
+
+/// Collects the first `:authority` of a connection before it is overwritten.
+#[derive(Default)]
+struct FirstAuthority {
+    is_huffman_coded: bool,
+    bytes: Vec<u8>,
+    text: Arc<OnceLock<String>>,
+}
+
+impl FirstAuthority {
+    /// `state` says what `byte` is.
+    fn observe(&mut self, state: HpackState, byte: u8) {
+        match state {
+            HpackState::ValueLength { is_authority: true } => {
+                self.is_huffman_coded = byte & HUFFMAN != 0;
+                self.bytes.clear();
+            }
+            HpackState::Value {
+                is_authority: true,
+                left,
+            } if self.bytes.len() < MAX_KEPT_LEN => {
+                self.bytes.push(byte);
+                if left == 1 {
+                    self.text.get_or_init(|| self.decoded().unwrap_or_default());
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn decoded(&self) -> Option<String> {
+        let mut plain = Vec::new();
+        if self.is_huffman_coded {
+            httlib_huffman::decode(&self.bytes, &mut plain, DecoderSpeed::FourBits).ok()?;
+        } else {
+            plain.clone_from(&self.bytes);
+        }
+        String::from_utf8(plain).ok()
+    }
+}
+
 /// Finds the header blocks among the bytes of a connection. Malformed input is left for `h2` to refuse.
 #[derive(Default)]
 pub(super) struct AuthorityRewriter {
@@ -36,6 +83,7 @@ pub(super) struct AuthorityRewriter {
     left_in_block: usize,
     left_after_block: usize,
     hpack: HpackState,
+    first: FirstAuthority,
 }
 
 /// Splits up to `left` bytes off the front of `bytes`, and subtracts their number from `left`.
@@ -46,9 +94,14 @@ fn take<'a>(bytes: &mut &'a mut [u8], left: &mut usize) -> &'a mut [u8] {
 }
 
 impl AuthorityRewriter {
-    pub(super) fn new() -> Self {
+    /// `first` gets the connection's first `:authority`.
+    pub(super) fn new(first: Arc<OnceLock<String>>) -> Self {
         Self {
             left_before_block: PREFACE_LEN,
+            first: FirstAuthority {
+                text: first,
+                ..FirstAuthority::default()
+            },
             ..Self::default()
         }
     }
@@ -57,7 +110,7 @@ impl AuthorityRewriter {
         loop {
             take(&mut bytes, &mut self.left_before_block);
             self.hpack
-                .rewrite(take(&mut bytes, &mut self.left_in_block));
+                .rewrite(take(&mut bytes, &mut self.left_in_block), &mut self.first);
             take(&mut bytes, &mut self.left_after_block);
             let Some(byte) = bytes.split_off_first_mut() else {
                 return;
@@ -171,8 +224,9 @@ impl IntegerKind {
 }
 
 impl HpackState {
-    fn rewrite(&mut self, mut block: &mut [u8]) {
+    fn rewrite(&mut self, mut block: &mut [u8], first: &mut FirstAuthority) {
         while let Some(byte) = block.split_off_first_mut() {
+            first.observe(*self, *byte);
             *self = self.next(byte);
             // Skip to the last byte of another header's name or value, because only that byte changes the state.
             if let Self::Name {
@@ -299,7 +353,7 @@ mod tests {
             for (sent, read) in &values {
                 for cut in 1..70 {
                     let mut bytes = connection(name, sent, cut);
-                    let mut rewriter = AuthorityRewriter::new();
+                    let mut rewriter = AuthorityRewriter::new(Arc::default());
                     bytes
                         .chunks_mut(cut)
                         .for_each(|part| rewriter.rewrite(part));
@@ -309,10 +363,28 @@ mod tests {
         }
     }
 
+    #[test]
+    fn the_first_authority_is_kept_as_it_was_sent() {
+        // The second form is that of RFC 7541, appendix C.4.1.
+        for value in [
+            &b"\x0Fwww.example.com"[..],
+            b"\x8C\xF1\xE3\xC2\xE5\xF2\x3A\x6B\xA0\xAB\x90\xF4\xFF",
+        ] {
+            for cut in 1..70 {
+                let first = Arc::<OnceLock<String>>::default();
+                let mut rewriter = AuthorityRewriter::new(first.clone());
+                connection(b"\x41", value, cut)
+                    .chunks_mut(cut)
+                    .for_each(|part| rewriter.rewrite(part));
+                assert_eq!(first.get().unwrap(), "www.example.com");
+            }
+        }
+    }
+
     fn rewritten_in_parts(sent: &[u8], mut next_len: impl FnMut() -> usize) -> Vec<u8> {
         let mut bytes = sent.to_vec();
         let mut rest = &mut bytes[..];
-        let mut rewriter = AuthorityRewriter::new();
+        let mut rewriter = AuthorityRewriter::new(Arc::default());
         while !rest.is_empty() {
             rewriter.rewrite(take(&mut rest, &mut next_len()));
             assert!(rewriter.header.len() <= FRAME_HEADER_LEN);

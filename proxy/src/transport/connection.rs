@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use minimq_common::byte_count::Charge;
@@ -19,6 +19,8 @@ pub(super) struct Connection {
     pub(super) proxy: Arc<ProxyState>,
     pub(super) shared: Arc<ConnectionContext>,
     pub(super) peer: Peer,
+    /// In HTTP/2, the first `:authority` as the client has sent it.
+    pub(super) authority: Arc<OnceLock<String>>,
     /// `None` if the connection is over the limit `grpcMaxConnections`. All its calls are then refused.
     permit: Option<OwnedSemaphorePermit>,
     total_calls: AtomicU64,
@@ -52,6 +54,7 @@ impl Connection {
                 address,
                 is_encrypted,
             },
+            authority: Arc::default(),
             proxy,
             permit,
             total_calls: AtomicU64::new(0),

@@ -24,7 +24,7 @@ const SURPLUS_STREAMS: usize = 100;
 
 pub(super) async fn serve(connection: &Arc<Connection>, mut stream: Peeked) {
     let context = &connection.proxy.context;
-    stream.correction = Correction::Authority(AuthorityRewriter::new());
+    stream.correction = Correction::Authority(AuthorityRewriter::new(connection.authority.clone()));
     let service = service_fn(|request| {
         if is_grpc(&request) {
             grpc::serve(connection.clone(), request)

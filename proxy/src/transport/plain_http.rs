@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::http::dispatch::{Answer, handle_request};
 use crate::http::error::{Error, ErrorName};
+use crate::sqs::dispatch as sqs;
 use crate::transport::connection::Connection;
 
 pub(super) fn answer(
@@ -26,11 +27,16 @@ pub(super) fn answer(
         let request = Request::from_parts(head, &mut body);
         // The call stays open until its body is discarded, so that a stalled upload counts towards the limits.
         let call = connection.open_call();
-        let mut answer = match &call {
-            Ok(_) => handle_request(&connection.shared, connection.peer, request).await,
-            Err(reason) => {
-                Answer::before_routing(Error::new(ErrorName::TooManyRequests, reason.clone()))
+        let (shared, peer) = (&connection.shared, connection.peer);
+        let over_limit = |reason: &String| Error::new(ErrorName::TooManyRequests, reason.clone());
+        let mut answer = match (&call, sqs::is_for_sqs(&request)) {
+            (Ok(_), false) => handle_request(shared, peer, request).await,
+            (Ok(_), true) => {
+                let authority = connection.authority.get().map(String::as_str);
+                sqs::handle_request(shared, peer, authority, request).await
             }
+            (Err(reason), false) => Answer::before_routing(over_limit(reason)),
+            (Err(reason), true) => sqs::refusal(over_limit(reason).into()),
         };
         match answer.response.status() {
             StatusCode::OK if answer.is_admitted => connection.admit_http(),

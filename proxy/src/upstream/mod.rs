@@ -2,5 +2,6 @@
 
 pub(crate) mod body_limit;
 pub(crate) mod connector;
+pub(crate) mod queue_settings;
 pub(crate) mod reachability;
 pub(crate) mod routes;

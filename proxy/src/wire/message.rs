@@ -56,7 +56,7 @@ const RESERVED: [&str; 19] = [
 // These limits are those of RocketMQ's proxy.
 const MAX_PROPERTIES: usize = 128;
 const MAX_PROPERTY_BYTES: usize = 16_384;
-const MAX_MESSAGE_GROUP_BYTES: usize = 63;
+pub(crate) const MAX_MESSAGE_GROUP_BYTES: usize = 63;
 const MAX_FIRST_TRANSACTION_CHECK_DELAY_MS: i64 = 3_600_000;
 /// The limit for a message id, a host name and a trace context.
 const MAX_TEXT_BYTES: usize = 1024;
@@ -67,7 +67,7 @@ const MAX_NON_BODY_BYTES: usize = 128 << 10;
 /// A stored body may decompress to at most the size of a remoting frame.
 const MAX_DECOMPRESSED_BYTES: usize = 16 << 20;
 
-fn is_reserved(name: &str) -> bool {
+pub(crate) fn is_reserved(name: &str) -> bool {
     property::RESERVED.contains(&name) || RESERVED.contains(&name) || timer::is_timer_property(name)
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod message;
 pub(crate) mod requests;
 pub(crate) mod resource;
 pub(crate) mod responses;
+pub(crate) mod signature;
 pub(crate) mod status;
 pub(crate) mod transaction_id;
 

@@ -98,6 +98,11 @@ impl Refusal {
         }
     }
 
+    pub(crate) fn damaged_answer(broker: &str, error: &dyn std::fmt::Display) -> Self {
+        let reason = format!("the answer of broker {broker} is damaged: {error}");
+        Self::new(code::INTERNAL_SERVER_ERROR, reason)
+    }
+
     pub(crate) fn is_transient(&self) -> bool {
         matches!(self.retry, Retry::Soon | Retry::OutcomeUnknown)
     }

@@ -6,12 +6,14 @@ use minimq_common::acl::{
     AccessControl, AclError, Request, Requirement, Rights, ViaGateway, requirements_of,
     rights_in_fields,
 };
+use minimq_common::sqs::ChangeKind;
 use minimq_protocol::Command;
 use minimq_protocol::code::traits::Trait;
 use minimq_protocol::code::{request, response};
 use minimq_protocol::gateway::Source;
-use minimq_protocol::header::{PROBE_FIELD, SDK_PEER, SdkCaller};
+use minimq_protocol::header::{PROBE_FIELD, SDK_AWS_REQUEST, SDK_PEER, SdkCaller};
 use minimq_protocol::refusal::RefusalKind;
+use minimq_protocol::wire::aws_signature;
 use minimq_protocol::wire::command::{FieldTexts, UsualSend};
 
 use super::messages;
@@ -77,10 +79,10 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
         // The proxy has made this request for a gRPC client.
         let sdk: SdkCaller<'_> = command.header().unwrap_or_default();
         let caller = control
-            .identify_sdk(code, &sdk, source.peer)
+            .identify_sdk(code, &sdk, source.peer, broker.clock.now_ms())
             .map_err(|denied| Refusal::from(denied).with_kind(RefusalKind::Unauthenticated))?;
         // A gRPC client's signature does not cover the request's content, so only certain codes accept that signature.
-        if !Trait::ForSdks.applies_to(code) {
+        if !Trait::ForSdks.applies_to(code) && !is_signed_change_of_queue(&sdk, command) {
             let why = AclError::WrongSignature(caller.name().to_owned());
             return Err(control.refuse(&caller, why).into());
         }
@@ -115,6 +117,20 @@ pub(crate) fn check(broker: &Broker, source: Source, command: &Command) -> Resul
         }
     }
     Ok(rights)
+}
+
+/// Whether this is a change of a queue, and the very one that a client of SQS has signed.
+fn is_signed_change_of_queue(sdk: &SdkCaller<'_>, command: &Command) -> bool {
+    match (
+        ChangeKind::of_code(command.code),
+        sdk.aws_text,
+        command.ext.get(SDK_AWS_REQUEST),
+    ) {
+        (Some(kind), Some(text), Some(canonical)) => {
+            aws_signature::covers(text, canonical, kind.action(), &command.body)
+        }
+        _ => false,
+    }
 }
 
 pub(crate) fn not_supported(code: i32) -> Refusal {

@@ -5,6 +5,7 @@ use minimq_protocol::Command;
 use minimq_protocol::body::{AclInfo, FilterAttachment, UserInfo};
 use minimq_protocol::code::request;
 use minimq_protocol::code::traits::Trait;
+use minimq_protocol::header::SDK_PEER;
 use minimq_remoting::Responder;
 
 use super::client_fields::unwrap_forwarded;
@@ -32,6 +33,13 @@ impl RequestContext<'_, '_> {
     pub(crate) fn audited_responder(&mut self, request: &Command) -> AuditedResponder {
         let access_control = self.broker.access.as_ref().filter(|_| is_audited(request));
         let mut audit_entry = access_control.map(|access_control| {
+            if let Some(caller) = self
+                .rights
+                .caller()
+                .filter(|_| request.ext.contains(SDK_PEER))
+            {
+                return AuditedChange::of_proxied(caller);
+            }
             // If a slave has forwarded the request, attribute it to the original client.
             match unwrap_forwarded(access_control, self.session.source(), request) {
                 Some((client, request)) => audit_change_via(access_control, &request, client),
@@ -82,7 +90,11 @@ fn add_body(change: &mut AuditedChange, command: &Command) {
         request::UPDATE_AND_CREATE_TOPIC_LIST
         | request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP
         | request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST
-        | request::SET_MESSAGE_REQUEST_MODE => body.to_vec(),
+        | request::SET_MESSAGE_REQUEST_MODE
+        | request::SQS_CREATE_QUEUE
+        | request::SQS_ALTER_QUEUE
+        | request::SQS_PURGE_QUEUE
+        | request::SQS_DELETE_QUEUE => body.to_vec(),
         _ => return,
     };
     // Remove the JSON's quotes for readability: the logger would escape each of them.

@@ -189,7 +189,10 @@ fn only_a_trusted_proxy_is_believed_about_the_address_of_its_client() {
             access_key: Some("u"),
             ..SdkCaller::default()
         };
-        let identify = |code| acl.control.identify_sdk(code, &sdk, proxy.parse().unwrap());
+        let identify = |code| {
+            acl.control
+                .identify_sdk(code, &sdk, proxy.parse().unwrap(), 0)
+        };
         assert!(
             identify(request::POP_MESSAGE).is_err(),
             "only sends need no signature"
