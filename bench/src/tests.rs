@@ -13,7 +13,7 @@ use crate::access::Access;
 use crate::bodies::Bodies;
 use crate::echo::AppendEcho;
 use crate::features::Trials;
-use crate::interfaces::{Driver, Http, RustClient};
+use crate::interfaces::{Driver, Http, RustClient, Sqs};
 use crate::measure::Report;
 use crate::options::{Feature, Interface, Mode, Options};
 use crate::{cold, e2e, pull, send};
@@ -235,15 +235,21 @@ async fn the_features_work_through_the_crate_and_the_proxy() {
 /// A trial fails unless its messages arrive. Filters are left out, because only `mqadmin` attaches them.
 fn run_features(access: &Access) {
     let mut trials = Trials::new(access, Path::new("unused")).unwrap();
-    let bodies = Bodies::new("noise:2000".parse().unwrap()).unwrap();
-    let drivers: [(Interface, &mut dyn Driver); 2] = [
-        (Interface::Crate, &mut RustClient::connect(access).unwrap()),
-        (Interface::Http, &mut Http(access.clone())),
+    let [noise, text] =
+        ["noise:2000", "json:2000"].map(|kind| Bodies::new(kind.parse().unwrap()).unwrap());
+    let drivers: [(Interface, &mut dyn Driver, &Bodies); 3] = [
+        (
+            Interface::Crate,
+            &mut RustClient::connect(access).unwrap(),
+            &noise,
+        ),
+        (Interface::Http, &mut Http(access.clone()), &noise),
+        (Interface::Sqs, &mut Sqs(access.clone()), &text),
     ];
-    for (interface, driver) in drivers {
+    for (interface, driver, bodies) in drivers {
         for &feature in Feature::value_variants() {
-            if interface.has(feature) && feature != Feature::Filter {
-                let outcome = trials.run(driver, feature, &bodies, Duration::from_millis(5));
+            if interface.has(feature, bodies.kind) && feature != Feature::Filter {
+                let outcome = trials.run(driver, feature, bodies, Duration::from_millis(5));
                 outcome
                     .unwrap_or_else(|error| panic!("{feature:?} through {interface:?}: {error:#}"));
             }

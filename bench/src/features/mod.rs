@@ -12,7 +12,7 @@ use self::table::{Outcome, Row};
 pub(crate) use self::trial::Trials;
 use crate::access::Access;
 use crate::bodies::Bodies;
-use crate::interfaces::{Driver, Http, Java, JavaClient, RustClient, Tool};
+use crate::interfaces::{Driver, Http, Java, JavaClient, RustClient, Sqs, Tool};
 use crate::nodes::Deployed;
 use crate::options::{BodyKind, Content, Feature, FeaturesOptions, Interface, name_of};
 
@@ -57,7 +57,7 @@ pub fn run(options: &FeaturesOptions) -> anyhow::Result<()> {
         for feature in features_for(body, options) {
             for (interface, driver) in &mut drivers {
                 let outcome = match interface
-                    .has(feature)
+                    .has(feature, body)
                     .then(|| trials.run(&mut **driver, feature, &bodies, options.seconds))
                 {
                     None => Outcome::Lacking,
@@ -131,6 +131,7 @@ fn start_driver(
         Interface::Http => Box::new(Http(access)),
         Interface::Java => Box::new(start_java(JavaClient::Classic).with_context(advice)?),
         Interface::Sdk => Box::new(start_java(JavaClient::Grpc).with_context(advice)?),
+        Interface::Sqs => Box::new(Sqs(access)),
         Interface::Tool => Box::new(Tool {
             programs: options.launch.programs.clone(),
             access,

@@ -29,7 +29,7 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Clone)]
 struct Backlog {
     body: BodyKind,
-    sent_by: Feature,
+    made_for: Feature,
     topic: String,
     messages: u64,
 }
@@ -130,10 +130,15 @@ impl Trials {
             Feature::OrderedConsume => Feature::OrderedSend,
             _ => Feature::Send,
         };
+        // A queue of SQS has only one group, so each of its features needs a backlog.
+        let made_for = match reader {
+            Feature::OrderedConsume | Feature::ReceiveOne => reader,
+            _ => Feature::Receive,
+        };
         if let Some(backlog) = self
             .backlogs
             .iter()
-            .find(|backlog| (backlog.body, backlog.sent_by) == (body, sent_by))
+            .find(|backlog| (backlog.body, backlog.made_for) == (body, made_for))
         {
             return Ok(backlog.clone());
         }
@@ -153,7 +158,7 @@ impl Trials {
         let messages = report.context("cannot send the backlog")?.messages;
         let backlog = Backlog {
             body,
-            sent_by,
+            made_for,
             topic,
             messages,
         };

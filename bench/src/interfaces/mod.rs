@@ -3,12 +3,15 @@
 
 mod http;
 mod java;
+mod posting;
 mod rust;
+mod sqs;
 mod task;
 mod tool;
 
 pub(crate) use self::http::Http;
 pub(crate) use self::java::{Java, JavaClient};
 pub(crate) use self::rust::RustClient;
+pub(crate) use self::sqs::Sqs;
 pub(crate) use self::task::{Driver, Limit, Task};
 pub(crate) use self::tool::Tool;

@@ -62,6 +62,8 @@ pub(crate) enum Feature {
     Pull,
     /// Receiving and acknowledging a backlog.
     Receive,
+    /// The same with a request for each message and for each acknowledgement, as most workers of jobs do it.
+    ReceiveOne,
     /// Consuming a backlog of message groups in order.
     OrderedConsume,
     /// Consuming the tenth of a backlog that an expression over the JSON body keeps.
@@ -89,17 +91,24 @@ pub(crate) enum Interface {
     Java,
     /// RocketMQ's gRPC SDK for Java. Needs the same.
     Sdk,
+    /// The API of Amazon's SQS at the proxy, which takes only text of up to 1 MiB.
+    Sqs,
     /// `mqadmin topic produce` and `consume`.
     Tool,
 }
 
 impl Interface {
-    pub(crate) fn has(self, feature: Feature) -> bool {
+    pub(crate) fn has(self, feature: Feature, body: BodyKind) -> bool {
         use Feature::*;
         match self {
-            Self::Crate | Self::Java => true,
+            Self::Crate | Self::Java => feature != ReceiveOne,
             Self::Http => !matches!(feature, Transaction | Pull),
-            Self::Sdk => feature != Pull,
+            Self::Sdk => !matches!(feature, Pull | ReceiveOne),
+            Self::Sqs => {
+                matches!(feature, Send | Receive | ReceiveOne)
+                    && body.content == Content::Json
+                    && body.bytes <= 1 << 20
+            }
             Self::Tool => matches!(feature, Send | OrderedSend | Timer | Pull | Filter),
         }
     }
