@@ -8,6 +8,7 @@ import tempfile
 import threading
 import time
 from collections import Counter
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
@@ -55,6 +56,18 @@ class Client:
         assert status in (200, 409), answer
 
 
+def kill_masters(nodes: BalancedNodes, count: int, done: Callable[[], int], wait_for: Callable[[int], None]) -> None:
+    """Spreads the kills over `count` jobs."""
+    for kill in range(1, KILLS + 1):
+        wait_for(kill * count // (KILLS + 2))
+        wait_until("a whole set", nodes.is_whole)
+        master = nodes.master()
+        print(f"killing the master {master} after {done()} jobs", flush=True)
+        assert done() < count, "the jobs have ended before the last kill"
+        nodes.machines.stop(master, SERVER)
+        nodes.machines.start(master, SERVER)
+
+
 class Jobs:
     def __init__(self, nodes: BalancedNodes, count: int) -> None:
         self.nodes, self.count = nodes, count
@@ -85,18 +98,10 @@ class Jobs:
             wait_until(f"more than {done} jobs", lambda: self.done() > done)
 
     def run(self) -> None:
-        machines = self.nodes.machines
         with ThreadPoolExecutor(SENDERS + WORKERS) as threads:
             tasks = [threads.submit(self.send, first) for first in range(SENDERS)] + [threads.submit(self.work) for _ in range(WORKERS)]
             try:
-                for kill in range(1, KILLS + 1):
-                    self.wait_for(kill * self.count // (KILLS + 2))
-                    wait_until("a whole set", self.nodes.is_whole)
-                    master = self.nodes.master()
-                    print(f"killing the master {master} after {self.done()} jobs")
-                    assert self.done() < self.count, "the jobs have ended before the last kill"
-                    machines.stop(master, SERVER)
-                    machines.start(master, SERVER)
+                kill_masters(self.nodes, self.count, self.done, self.wait_for)
                 self.wait_for(self.count)
             finally:
                 self.is_over.set()
