@@ -121,7 +121,7 @@ pub(super) fn reply<T: Serialize>(ids: Vec<String>, results: Vec<Result<T>>) -> 
     }
 }
 
-fn concerns_whole_request(code: ErrorCode) -> bool {
+pub(super) fn concerns_whole_request(code: ErrorCode) -> bool {
     use ErrorCode::*;
 
     matches!(

@@ -16,7 +16,7 @@ use crate::http::{body, browsers};
 use crate::sqs::error::{error_response, json_response, xml_refusal};
 use crate::sqs::request::Request;
 use crate::sqs::settle::Settling;
-use crate::sqs::{changes, queues, receive, send, settle};
+use crate::sqs::{batch, changes, queues, receive, send, settle};
 
 /// In JSON, a character of one byte can take six, as `<` does in Go's SDK.
 const MAX_SEND_BYTES: usize = 6 * send::MAX_BYTES + MAX_REQUEST_BYTES;
@@ -153,8 +153,10 @@ async fn run(action: Action, mut request: Request<'_>) -> Result<Reply> {
         Action::List => Box::pin(queues::list(&mut request)).await,
         Action::Change(kind) => Box::pin(changes::change(&mut request, kind)).await,
     };
-    if let (Ok(Reply::Admitted(_)), Some(call)) = (&reply, &request.call) {
-        keep_session(call);
+    match &reply {
+        Ok(Reply::Admitted(_)) => request.call.iter().for_each(keep_session),
+        Err(error) if batch::concerns_whole_request(error.code) => {}
+        _ => Box::pin(queues::authorize_refusal(&request)).await?,
     }
     reply
 }

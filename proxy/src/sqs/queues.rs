@@ -75,12 +75,26 @@ struct QueueList {
     next_token: Option<String>,
 }
 
-/// The queue's settings, which may be a few seconds old. The caller's rights may not have been checked.
-pub(super) async fn cached_settings(call: &Call, queue: &QueueName) -> Result<QueueSettings> {
-    match call.context.queue_settings.get(queue.topic()) {
-        Some(settings) => Ok(settings),
-        None => Ok(Box::pin(fetch_settings(call, queue)).await?),
+/// The queue's settings, which may be a few seconds old. If so, no broker has checked the caller's rights yet.
+pub(super) async fn cached_settings(
+    request: &mut Request<'_>,
+    call: &Call,
+    queue: &QueueName,
+) -> Result<QueueSettings> {
+    let Some(settings) = call.context.queue_settings.get(queue.topic()) else {
+        return Ok(Box::pin(fetch_settings(call, queue)).await?);
+    };
+    request.unchecked_queue = Some(queue.clone());
+    Ok(settings)
+}
+
+/// Lets a broker check the rights of a caller whose request the proxy has refused by cached settings. Such a refusal shows
+/// that the queue exists, and may show its settings.
+pub(super) async fn authorize_refusal(request: &Request<'_>) -> Result<()> {
+    if let (Some(call), Some(queue)) = (&request.call, &request.unchecked_queue) {
+        fetch_settings(call, queue).await?;
     }
+    Ok(())
 }
 
 async fn fetch_settings(call: &Call, queue: &QueueName) -> status::Result<QueueSettings> {

@@ -207,7 +207,7 @@ pub(super) async fn receive(request: &mut Request<'_>) -> Result<Reply> {
         given.receive_request_attempt_id.as_deref(),
     )?;
     let call = request.open_consumer_call(&queue)?;
-    let settings = cached_settings(&call, &queue).await?;
+    let settings = cached_settings(request, &call, &queue).await?;
     // A broker hides a message for at least 1 ms.
     let invisible_ms =
         visibility_ms(given.visibility_timeout.unwrap_or(settings.visibility_s))?.max(1);

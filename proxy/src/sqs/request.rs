@@ -40,6 +40,8 @@ pub(super) struct Request<'c> {
     credential: Option<Credential>,
     /// The call that the action has opened.
     pub(super) call: Option<Call>,
+    /// The queue whose settings the action has taken from the cache, without a check of the caller's rights.
+    pub(super) unchecked_queue: Option<QueueName>,
 }
 
 struct Credential {
@@ -80,6 +82,7 @@ impl<'c> Request<'c> {
             body,
             charge,
             call: None,
+            unchecked_queue: None,
         })
     }
 

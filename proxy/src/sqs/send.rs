@@ -119,7 +119,7 @@ impl Destination {
         let queue = QueueName::of_url(url)?;
         let call = request.open_call()?;
         Ok(Self {
-            settings: cached_settings(&call, &queue).await?,
+            settings: cached_settings(request, &call, &queue).await?,
             born_host: request.peer.address.ip().to_string(),
             call,
             queue,

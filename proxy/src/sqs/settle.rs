@@ -65,7 +65,7 @@ async fn open(request: &mut Request<'_>, url: Option<String>) -> Result<(Call, Q
     let queue = QueueName::of_url(url.as_deref())?;
     let call = request.open_consumer_call(&queue)?;
     // A missing queue has an error of its own.
-    cached_settings(&call, &queue).await?;
+    cached_settings(request, &call, &queue).await?;
     Ok((call, queue))
 }
 

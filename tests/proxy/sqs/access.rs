@@ -108,6 +108,49 @@ async fn each_action_needs_a_signature_and_its_own_right() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_tells_a_stranger_nothing_about_a_queue_in_use() {
+    let folder = tempfile::tempdir().unwrap();
+    let (_lab, admin) = guarded(&folder).await;
+    admin
+        .alter("jobs", json!({ "MaximumMessageSize": "1024" }))
+        .ok();
+    let large = "x".repeat(2000);
+    for (action, rest, code) in [
+        (
+            "SendMessage",
+            json!({ "MessageBody": large }),
+            "InvalidParameterValue",
+        ),
+        (
+            "ReceiveMessage",
+            json!({ "WaitTimeSeconds": 21 }),
+            "InvalidParameterValue",
+        ),
+        (
+            "DeleteMessage",
+            json!({ "ReceiptHandle": "made up" }),
+            "ReceiptHandleIsInvalid",
+        ),
+    ] {
+        // This also puts the queue's settings into the proxy's cache.
+        admin.on("jobs", action, rest.clone()).is(code, "");
+        admin
+            .user("no-rights", SECRET)
+            .on("jobs", action, rest.clone())
+            .is("AccessDenied", "");
+        admin
+            .user("nobody", SECRET)
+            .on("jobs", action, rest)
+            .is("SignatureDoesNotMatch", "");
+    }
+    let batch = json!({ "Entries": [{ "Id": "a", "MessageBody": large }] });
+    admin
+        .user("no-rights", SECRET)
+        .on("jobs", "SendMessageBatch", batch)
+        .is("AccessDenied", "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_overheard_signature_serves_for_nothing_else() {
     let folder = tempfile::tempdir().unwrap();
     let (lab, admin) = guarded(&folder).await;
