@@ -123,13 +123,17 @@ impl From<Refusal> for Error {
             ),
             _ => (ErrorName::InvalidRequest, ""),
         };
-        let reason = match Remark::parse(refusal.reason()).sign_in_failure() {
-            Some(failure) => failure.to_string(),
-            None => refusal.reason().to_owned(),
-        };
-        let reason = reason.trim_end_matches('.');
-        Self::new(name, format!("{reason}{remedy}"))
+        Self::new(name, format!("{}{remedy}", reason_in_our_words(&refusal)))
     }
+}
+
+/// Without a full stop, so that a remedy can follow.
+pub(crate) fn reason_in_our_words(refusal: &Refusal) -> String {
+    let reason = match Remark::parse(refusal.reason()).sign_in_failure() {
+        Some(failure) => failure.to_string(),
+        None => refusal.reason().to_owned(),
+    };
+    reason.trim_end_matches('.').to_owned()
 }
 
 /// The JSON of a request's success.

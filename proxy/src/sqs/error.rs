@@ -4,7 +4,6 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response, StatusCode};
 use minimq_common::sqs::{Error, ErrorCode};
 use minimq_protocol::refusal::RefusalKind;
-use minimq_protocol::remark::Remark;
 use serde_json::json;
 
 use crate::http::error::{self as plain, ErrorName, to_json};
@@ -109,12 +108,7 @@ impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
         match (refusal.code, refusal.kind) {
             (_, Some(RefusalKind::Unauthenticated)) => {
-                let failure = Remark::parse(refusal.reason()).sign_in_failure();
-                let reason = failure.map_or_else(
-                    || refusal.reason().to_owned(),
-                    |failure| failure.to_string(),
-                );
-                let reason = reason.trim_end_matches('.');
+                let reason = plain::reason_in_our_words(&refusal);
                 ErrorCode::SignatureDoesNotMatch.because(format!(
                     "{reason}. Give a user as the access key and its password as the secret key, on a machine whose \
                      clock is right within 15 minutes"
