@@ -24,7 +24,7 @@ pub(super) async fn change(request: &mut Request<'_>, kind: ChangeKind) -> Resul
     let call = request.open_call()?;
     let changed = match kind {
         ChangeKind::Create => create(&call, &queue, &command).await,
-        ChangeKind::Alter | ChangeKind::Purge => change_at_each_set(&call, &queue, &command).await,
+        ChangeKind::Alter | ChangeKind::Purge => alter_or_purge(&call, &queue, &command).await,
         ChangeKind::Delete => delete(&call, &queue, &command).await,
     };
     call.context.queue_settings.invalidate(queue.topic());
@@ -60,23 +60,23 @@ async fn current_route(call: &Call, queue: &QueueName) -> status::Result<Arc<Rou
 /// they have it too. A FIFO queue is created at only one set, because each set deduplicates alone.
 async fn create(call: &Call, queue: &QueueName, command: &Command) -> status::Result<()> {
     // Without a catalog, asking further sets would spread an existing topic to them.
-    if !current_route(call, queue).await?.brokers.is_empty() {
-        change_at_each_set(call, queue, command).await?;
-    } else {
-        let at_all_masters = || async {
-            let mut masters = call.context.routes.local_cluster_masters().await?;
-            if queue.is_fifo() && !masters.is_empty() {
-                // By its name, so that the queues spread, and concurrent requests agree.
-                let index = queue.topic().bytes().map(usize::from).sum::<usize>() % masters.len();
-                masters = vec![masters.swap_remove(index)];
-            }
-            for address in &masters {
-                call.call_broker(address, command.clone()).await?;
-            }
-            masters.first().map(drop).ok_or_else(no_master)
-        };
-        until_answered(call, at_all_masters).await?;
+    let route = current_route(call, queue).await?;
+    if !route.brokers.is_empty() {
+        return change_at_each_set(call, queue, &route, command).await;
     }
+    let at_all_masters = || async {
+        let mut masters = call.context.routes.local_cluster_masters().await?;
+        if queue.is_fifo() && !masters.is_empty() {
+            // By its name, so that the queues spread, and concurrent requests agree.
+            let index = queue.topic().bytes().map(usize::from).sum::<usize>() % masters.len();
+            masters = vec![masters.swap_remove(index)];
+        }
+        for address in &masters {
+            call.call_broker(address, command.clone()).await?;
+        }
+        masters.first().map(drop).ok_or_else(no_master)
+    };
+    until_answered(call, at_all_masters).await?;
     if current_route(call, queue).await?.brokers.is_empty()
         && call.wait_for_new_route(queue.topic()).await?.is_none()
     {
@@ -87,15 +87,20 @@ async fn create(call: &Call, queue: &QueueName, command: &Command) -> status::Re
     Ok(())
 }
 
-async fn change_at_each_set(
-    call: &Call,
-    queue: &QueueName,
-    command: &Command,
-) -> status::Result<()> {
+async fn alter_or_purge(call: &Call, queue: &QueueName, command: &Command) -> status::Result<()> {
     let route = current_route(call, queue).await?;
     if route.brokers.is_empty() {
         return change_missing_queue(call, command).await;
     }
+    change_at_each_set(call, queue, &route, command).await
+}
+
+async fn change_at_each_set(
+    call: &Call,
+    queue: &QueueName,
+    route: &Route,
+    command: &Command,
+) -> status::Result<()> {
     for set in &route.brokers {
         call.call_master(queue.topic(), &set.name, command.clone())
             .await?;
