@@ -1,19 +1,17 @@
 """Celery finishes tasks with retries and delays, behind the shipped balancer, while the master of three default nodes is killed three times."""
 
-import argparse
 import importlib
 import os
 import sys
-import tempfile
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from balanced import ADDRESS, BalancedNodes, Gateway
-from jobs import PASSWORD, kill_masters
-from machines import CLIENTS, Machines, wait_until
+from balanced import ADDRESS, BalancedNodes
+from jobs import PASSWORD, kill_masters, run_on_nodes, wait_for
+from machines import CLIENTS
 
 SENDERS = 4
 
@@ -38,37 +36,20 @@ def check(nodes: BalancedNodes, count: int) -> None:
     def done() -> Counter[str]:
         return Counter(done_file.read_text().split())
 
-    def wait_for(wanted: int) -> None:
-        while (before := len(done())) < wanted:
-            wait_until(f"more than {before} tasks", lambda: len(done()) > before)
-
     began = time.monotonic()
-    with ThreadPoolExecutor(SENDERS) as threads:
-        senders = [threads.submit(send, task, range(first, count, SENDERS)) for first in range(SENDERS)]
-        kill_masters(nodes, count, lambda: len(done()), wait_for)
-        for sender in senders:
-            sender.result()
-    wait_for(count)
-    assert set(done()) == set(map(str, range(count)))
+    try:
+        with ThreadPoolExecutor(SENDERS) as threads:
+            senders = [threads.submit(send, task, range(first, count, SENDERS)) for first in range(SENDERS)]
+            kill_masters(nodes, count, lambda: len(done()))
+            for sender in senders:
+                sender.result()
+        wait_for(count, lambda: len(done()))
+        assert set(done()) == set(map(str, range(count)))
+    except BaseException:
+        print(nodes.machines.output(CLIENTS, "celery").read_text()[-5000:])
+        raise
     print(f"{count} tasks were finished in {time.monotonic() - began:.0f} s. {done().total() - count} ran a second time.")
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--programs", type=Path, default="target/release")
-    parser.add_argument("--jobs", type=int, default=20_000)
-    options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        machines = Machines(Path(folder))
-        try:
-            check(BalancedNodes(machines, options.programs.resolve(), Gateway.LOST), options.jobs)
-        except BaseException:
-            for output in machines.folder.glob("celery-*.out"):
-                print(output.read_text()[-5000:])
-            raise
-        finally:
-            machines.stop_all()
-
-
 if __name__ == "__main__":
-    main()
+    run_on_nodes(check, __doc__)

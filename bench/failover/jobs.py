@@ -56,10 +56,16 @@ class Client:
         assert status in (200, 409), answer
 
 
-def kill_masters(nodes: BalancedNodes, count: int, done: Callable[[], int], wait_for: Callable[[int], None]) -> None:
+def wait_for(count: int, done: Callable[[], int]) -> None:
+    """Waits as long as the jobs advance."""
+    while (before := done()) < count:
+        wait_until(f"more than {before} jobs", lambda: done() > before)
+
+
+def kill_masters(nodes: BalancedNodes, count: int, done: Callable[[], int]) -> None:
     """Spreads the kills over `count` jobs."""
     for kill in range(1, KILLS + 1):
-        wait_for(kill * count // (KILLS + 2))
+        wait_for(kill * count // (KILLS + 2), done)
         wait_until("a whole set", nodes.is_whole)
         master = nodes.master()
         print(f"killing the master {master} after {done()} jobs", flush=True)
@@ -93,16 +99,12 @@ class Jobs:
     def done(self) -> int:
         return len(set(self.handled))
 
-    def wait_for(self, count: int) -> None:
-        while (done := self.done()) < count:
-            wait_until(f"more than {done} jobs", lambda: self.done() > done)
-
     def run(self) -> None:
         with ThreadPoolExecutor(SENDERS + WORKERS) as threads:
             tasks = [threads.submit(self.send, first) for first in range(SENDERS)] + [threads.submit(self.work) for _ in range(WORKERS)]
             try:
-                kill_masters(self.nodes, self.count, self.done, self.wait_for)
-                self.wait_for(self.count)
+                kill_masters(self.nodes, self.count, self.done)
+                wait_for(self.count, self.done)
             finally:
                 self.is_over.set()
                 for task in tasks:
@@ -128,8 +130,8 @@ def check(nodes: BalancedNodes, count: int) -> None:
     print(f"{count} jobs, each stored once. {len(jobs.repeats)} sends were repeats, and {len(jobs.handled) - count} deliveries.")
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+def run_on_nodes(check: Callable[[BalancedNodes, int], None], description: str | None) -> None:
+    parser = argparse.ArgumentParser(description=description)
     parser.add_argument("--programs", type=Path, default="target/release")
     parser.add_argument("--jobs", type=int, default=20_000)
     options = parser.parse_args()
@@ -142,4 +144,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    run_on_nodes(check, __doc__)

@@ -70,6 +70,12 @@ def equal(seen: object, wanted: object) -> None:
     assert seen == wanted, f"wanted {wanted!r:.500}, not {seen!r:.500}"
 
 
+def run(folder: Path, *command: str | Path) -> str:
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=LIMIT)
+    assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
+    return done.stdout
+
+
 class Processes:
     """Starts programs in one folder, which is also their home, as the SDKs log there."""
 

@@ -4,12 +4,11 @@ import json
 import re
 import resource
 import socket
-import subprocess
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-from harness import BIN, INSTALLED, LIMIT, REPOSITORY, Cluster, Processes, equal, until
+from harness import BIN, INSTALLED, LIMIT, REPOSITORY, Cluster, Processes, equal, run, until
 
 GUIDE = "docs/develop/http.md"
 # Bodies and names have rules that no schema can state, so a refusal of generated data is no fault. Nor is the acceptance of
@@ -24,12 +23,6 @@ def example(page: str, language: str, address: str, topic: str = "") -> str:
     blocks: list[str] = re.findall(rf"(?s)```{language}\n(.*?)```", (REPOSITORY / page).read_text())
     (block,) = (block for block in blocks if f"localhost:8081/v1/topics/{topic}" in block)
     return block.replace("localhost:8081", address)
-
-
-def run(folder: Path, *command: str | Path) -> str:
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=LIMIT)
-    assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
-    return done.stdout
 
 
 def check_examples(folder: Path, address: str) -> None:

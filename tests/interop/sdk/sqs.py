@@ -4,7 +4,6 @@ import hashlib
 import json
 import os
 import re
-import subprocess
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,7 +13,7 @@ from typing import Any
 import boto3
 from botocore.exceptions import ClientError
 
-from harness import BIN, INSTALLED, LIMIT, REPOSITORY, Cluster, Processes, equal, until
+from harness import BIN, INSTALLED, LIMIT, REPOSITORY, Cluster, Processes, equal, run, until
 
 GUIDE = REPOSITORY / "docs/develop/sqs.md"
 # As a generated password might be.
@@ -24,12 +23,6 @@ PASSWORD = "a/secret+of=workers"
 def example(language: str, address: str) -> str:
     (block,) = re.findall(rf"(?s)```{language}\n(.*?)```", GUIDE.read_text())
     return str(block).replace("localhost:8081", address)
-
-
-def run(folder: Path, *command: str | Path) -> str:
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=LIMIT)
-    assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
-    return done.stdout
 
 
 def client(endpoint: str, **account: str) -> Any:
